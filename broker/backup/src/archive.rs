@@ -9,10 +9,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
+use meridian_base::runtime;
 use meridian_raft::{ExportCheck, long_work};
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
@@ -427,10 +428,10 @@ where
     loop {
         match request().await {
             Err(SinkError::Retry(error))
-                if failed_at.get_or_insert_with(Instant::now).elapsed() < retry_timeout =>
+                if runtime::since(*failed_at.get_or_insert_with(runtime::now)) < retry_timeout =>
             {
                 tracing::debug!(error, "The storage of the backups fails; trying again");
-                tokio::time::sleep(RETRY_DELAY).await;
+                runtime::sleep(RETRY_DELAY).await;
             }
             answer => return answer,
         }
@@ -461,7 +462,7 @@ mod tests {
         let file = backup.join(manifest::NAME);
         symlink(&file, &file).unwrap();
         let repair = async {
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            runtime::sleep(Duration::from_millis(200)).await;
             std::fs::remove_file(&file).unwrap();
         };
         let (is_there, ()) = tokio::join!(archive.has("one"), repair);

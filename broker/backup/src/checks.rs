@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_cluster::duty::{Duty, Lead};
 use meridian_node::node::Node;
 use meridian_shard::standby::standbys;
@@ -53,11 +54,11 @@ struct Next(Option<(String, Instant)>);
 impl Next {
     fn is_due(&self, last: &LastBackup) -> bool {
         let next = self.0.as_ref();
-        next.is_none_or(|(name, at)| *name != last.name || *at <= Instant::now())
+        next.is_none_or(|(name, at)| *name != last.name || *at <= runtime::now())
     }
 
     fn after(pause: Duration, last: &LastBackup) -> Self {
-        Next(Some((last.name.clone(), Instant::now() + pause)))
+        Next(Some((last.name.clone(), runtime::now() + pause)))
     }
 }
 
@@ -66,7 +67,7 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>) {
     let problems = &node.cluster.problems;
     let mut check = Next::default();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::sleep(POLL_INTERVAL).await;
         let Some(last) = LastBackup::read(&node) else {
             continue;
         };

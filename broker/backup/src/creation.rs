@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
 use meridian_raft::ExportCheck;
 use tokio::task::JoinSet;
 
@@ -86,7 +87,7 @@ impl Creation {
     /// The archive cannot be read or written.
     pub async fn begin(archive: Arc<Archive>, is_full: bool) -> Result<Self, ArchiveError> {
         archive.probe().await?;
-        let begun = Instant::now();
+        let begun = runtime::now();
         let Listed {
             backups,
             unreadable,
@@ -178,7 +179,7 @@ impl Creation {
         while !chunks.writes.is_empty() {
             chunks.finish_write().await?;
         }
-        if self.begun.elapsed() > BACKUP_TIMEOUT {
+        if runtime::since(self.begun) > BACKUP_TIMEOUT {
             return Err(CreationError::TooSlow);
         }
         if let Some(base) = self.base
@@ -424,9 +425,12 @@ mod tests {
         let chunks = folder.path().join("chunks");
         let later = SystemTime::now() + 3 * DAY;
         // A write may go on in its thread for a moment.
-        let begun = Instant::now();
+        let begun = runtime::now();
         while std::fs::read_dir(&chunks).is_ok_and(|mut left| left.next().is_some()) {
-            assert!(begun.elapsed() < Duration::from_secs(60), "remains stay");
+            assert!(
+                runtime::since(begun) < Duration::from_secs(60),
+                "remains stay"
+            );
             prune(&archive, later, MONTH).await.unwrap();
         }
     }

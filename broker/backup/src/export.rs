@@ -8,12 +8,13 @@
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_auth::{read_users, users_to_text};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_base::runtime;
 use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
 use meridian_raft::Storage;
@@ -202,9 +203,9 @@ impl Export {
 
     /// Waits until the store has the `newest` fences of the shards in the meta group, too.
     fn wait_for_fences(&self, newest: u64) -> io::Result<()> {
-        let begun = Instant::now();
+        let begun = runtime::now();
         while fences_revision(&StateSource(&self.storage.reader(META_GROUP))) < newest {
-            if begun.elapsed() > CATCH_UP_TIMEOUT {
+            if runtime::since(begun) > CATCH_UP_TIMEOUT {
                 return Err(io::Error::other(
                     "this node lacks entries of the meta group: try again, or ask another node with --api",
                 ));

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
+use meridian_base::runtime;
 use meridian_cluster::Vitals;
 use meridian_core::shards::{Question, Shard, Shards};
 use meridian_proto::NodeId;
@@ -64,7 +65,7 @@ impl RemoteParts {
             let shards = Arc::clone(shards);
             keeping.spawn(async move {
                 loop {
-                    tokio::time::sleep(KEEP_INTERVAL).await;
+                    runtime::sleep(KEEP_INTERVAL).await;
                     // The request for the first frame reports a part that is gone.
                     let _kept = take_step(&shards, node, &names, id, Step::Keep(true)).await;
                 }
@@ -124,7 +125,7 @@ async fn fix_moments(
     id: u64,
 ) -> Result<(), ShardSourceError> {
     for _ in 0..ATTEMPTS_MAX {
-        let asked = Instant::now();
+        let asked = runtime::now();
         let begun = sources.iter().map(|(node, names)| {
             let begin = Step::Begin(v1::ReadProgress {
                 shards: names.clone(),
@@ -132,7 +133,7 @@ async fn fix_moments(
             take_step(shards, *node, names, id, begin)
         });
         try_join_all(begun).await?;
-        if asked.elapsed() <= SNAPSHOT_WINDOW {
+        if runtime::since(asked) <= SNAPSHOT_WINDOW {
             return Ok(());
         }
     }
@@ -224,13 +225,13 @@ impl RemoteExport {
         }
         let part = self.open.lock().get(&query.id).and_then(Weak::upgrade);
         let part = part.ok_or(ExportPartError::GivenUp)?;
-        *part.needed_until.lock() = Instant::now() + IDLE_TIMEOUT;
+        *part.needed_until.lock() = runtime::now() + IDLE_TIMEOUT;
         let Some(Step::Frame(number)) = query.step else {
             return Ok(v1::ExportPart::default());
         };
         let body = part.reader.lock().await.read(shards, number).await?;
         if matches!(body, Some(export_part::Body::End(_))) {
-            *part.needed_until.lock() = Instant::now();
+            *part.needed_until.lock() = runtime::now();
         }
         Ok(v1::ExportPart { body })
     }
@@ -262,9 +263,9 @@ impl RemoteExport {
             open.insert(id, Arc::downgrade(&part));
             part
         };
-        tokio::spawn(async move {
-            while Instant::now() < *part.needed_until.lock() && !vitals.is_stopping() {
-                tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::spawn(async move {
+            while runtime::now() < *part.needed_until.lock() && !vitals.is_stopping() {
+                runtime::sleep(POLL_INTERVAL).await;
             }
         });
         // If the thread has failed instead, the request for the first frame gets its error.
@@ -288,7 +289,7 @@ impl RemoteExport {
             })
         });
         Arc::new(OpenPart {
-            needed_until: Mutex::new(Instant::now() + IDLE_TIMEOUT),
+            needed_until: Mutex::new(runtime::now() + IDLE_TIMEOUT),
             reader: tokio::sync::Mutex::new(PartReader {
                 names,
                 frames,
@@ -313,7 +314,7 @@ impl PartReader {
             }
             _ => {}
         }
-        let body = match tokio::time::timeout(WAIT_TIMEOUT, self.frames.recv()).await {
+        let body = match runtime::timeout(WAIT_TIMEOUT, self.frames.recv()).await {
             Ok(Some(frame)) => Ok(export_part::Body::Frame(frame)),
             Ok(None) => self.end(shards).await.map(export_part::Body::End),
             Err(_) => return Ok(None),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use meridian_base::runtime;
 use meridian_cluster::duty::{Duty, Lead, LeadError};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
@@ -117,7 +118,7 @@ impl Duty for ScheduledBackups {
         let Some(cause) = self.schedule.cause(&self.node, &self.not_before) else {
             return Ok(());
         };
-        let begun = Instant::now();
+        let begun = runtime::now();
         self.is_unfinished = true;
         match self.attempt(lead, cause).await {
             Ok(()) => self.succeeded(cause, begun),
@@ -128,7 +129,7 @@ impl Duty for ScheduledBackups {
         }
         self.is_unfinished = false;
         // A backup is named by the second in which it begins, so the next one needs another second.
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::sleep(POLL_INTERVAL).await;
         Ok(())
     }
 
@@ -145,7 +146,7 @@ impl ScheduledBackups {
     fn new(schedule: &Arc<BackupSchedule>, node: &Arc<Node>) -> Self {
         metrics::counter!("meridian_backups_failed_total").increment(0);
         metrics::counter!("meridian_backups_damaged_total").increment(0);
-        let now = Instant::now();
+        let now = runtime::now();
         ScheduledBackups {
             schedule: Arc::clone(schedule),
             node: Arc::clone(node),
@@ -173,7 +174,7 @@ impl ScheduledBackups {
         let every = self.schedule.options.every;
         self.not_before.regular = begun + every;
         if matches!(cause, BackupCause::Unreadable | BackupCause::Gap) {
-            self.not_before.repair = Instant::now() + every.min(RETRY_DELAY_MAX);
+            self.not_before.repair = runtime::now() + every.min(RETRY_DELAY_MAX);
         }
         self.node.cluster.problems.resolve(FAILED, "");
         *self.schedule.failure.lock() = None;
@@ -187,7 +188,7 @@ impl ScheduledBackups {
         problems.report(FAILED, "", reason, next_step.to_owned());
         let earlier = self.schedule.failure.lock().replace(error.to_string());
         let pause = earlier.map_or(FIRST_RETRY_DELAY, |_| RETRY_DELAY_MAX);
-        self.not_before.any = Instant::now() + self.schedule.options.every.min(pause);
+        self.not_before.any = runtime::now() + self.schedule.options.every.min(pause);
     }
 }
 
@@ -209,7 +210,7 @@ impl BackupSchedule {
 
     /// The reason to begin a backup now, if there is any.
     fn cause(&self, node: &Node, not_before: &NotBefore) -> Option<BackupCause> {
-        let now = Instant::now();
+        let now = runtime::now();
         // A new cluster agrees on its identity within moments.
         if now < not_before.any || identity(node).is_empty() {
             return None;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
 use parking_lot::Mutex;
 
 use crate::archive::{Archive, ArchiveLocation};
@@ -112,7 +113,7 @@ impl Sending {
     /// How long the oldest entry has waited that this node has to send.
     pub fn lag(&self) -> Duration {
         let since = self.waiting_since;
-        since.map(|since| since.elapsed()).unwrap_or_default()
+        since.map(runtime::since).unwrap_or_default()
     }
 }
 

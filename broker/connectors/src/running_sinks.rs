@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cursors::SinkCursors;
 use event_log::ShardEvents;
-use meridian_base::{small_file, telemetry};
+use meridian_base::{runtime, small_file, telemetry};
 use meridian_config::{Config, SinkConfig, SinkKind};
 use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
 use meridian_core::shards::Shards;
@@ -36,7 +36,6 @@ use meridian_sinks::{
     AnySink, Cursors, DeadLetters, DestinationScope, Pipeline, PipelineOptions, ReplayError,
     ReplayRequest, ReplayStatus, SinkError, SinkState, SinkStatus,
 };
-use tokio::task::JoinHandle;
 
 /// End of the names of folders with files that are not uploaded yet.
 const SPOOL: &str = ".spool";
@@ -50,7 +49,7 @@ pub struct Sinks {
     configs: BTreeMap<String, SinkConfig>,
     cursors: Arc<SinkCursors>,
     folder: PathBuf,
-    unread: JoinHandle<()>,
+    unread: runtime::Task,
 }
 
 impl Sinks {
@@ -85,7 +84,7 @@ impl Sinks {
         shards.has_own_sinks.store(has_own, Ordering::Release);
         Sinks {
             node: Arc::clone(node),
-            unread: tokio::spawn(report_unread(Arc::clone(shards), sinks)),
+            unread: runtime::spawn(report_unread(Arc::clone(shards), sinks)),
             pipelines,
             configs: config.sinks.clone(),
             cursors,
@@ -147,7 +146,7 @@ impl Sinks {
             let error = format!("the destination did not answer within {:?}", sink.timeout);
             Err(SinkError::Retry(error))
         };
-        let tested = tokio::time::timeout(sink.timeout, made.test()).await;
+        let tested = runtime::timeout(sink.timeout, made.test()).await;
         Some(tested.unwrap_or_else(late))
     }
 
@@ -190,7 +189,7 @@ async fn report_unread(shards: Arc<Shards>, sinks: Vec<(DestinationScope, Pipeli
             let written = here.map(|(_, sink)| sink.cursor(&shard.name)).min();
             shard.written.store(written.map(Offset));
         }
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        runtime::sleep(REPORT_INTERVAL).await;
     }
 }
 

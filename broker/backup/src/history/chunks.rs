@@ -10,6 +10,7 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use futures::future::try_join_all;
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_shard::history::ChunkSource;
 use meridian_shard::log;
@@ -162,7 +163,7 @@ impl ChunkReader {
     /// Reads a chunk from the storage, also if it is in memory.
     pub(super) fn read(&self, path: &str) -> Result<log::ArchiveChunk, HistoryChunkError> {
         let failed = self.failed.lock().clone();
-        if let Some((_, error)) = failed.filter(|(at, _)| at.elapsed() < RETRY_DELAY) {
+        if let Some((_, error)) = failed.filter(|(at, _)| runtime::since(*at) < RETRY_DELAY) {
             return Err(error.into());
         }
         let archive = self.options.open()?;
@@ -170,7 +171,7 @@ impl ChunkReader {
         let place = format!("{}/{name}", folder.place());
         let request = async {
             let mut stored = Vec::new();
-            match tokio::time::timeout(READ_TIMEOUT, folder.read(name, &mut stored)).await {
+            match runtime::timeout(READ_TIMEOUT, folder.read(name, &mut stored)).await {
                 Ok(Ok(is_there)) => Ok(is_there.then_some(stored)),
                 Ok(Err(error)) => Err(StorageOutage::Failed(Arc::new(error))),
                 Err(_) => Err(StorageOutage::TimedOut {
@@ -179,7 +180,7 @@ impl ChunkReader {
             }
         };
         let stored = self.runtime.block_on(request).inspect_err(|error| {
-            *self.failed.lock() = Some((Instant::now(), error.clone()));
+            *self.failed.lock() = Some((runtime::now(), error.clone()));
         })?;
         let Some(stored) = stored else {
             return Err(ArchiveDamage::Missing { place }.into());

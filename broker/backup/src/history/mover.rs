@@ -2,9 +2,10 @@
 //! with erased devices, and deletes the objects that no backup needs.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use meridian_base::runtime;
 use meridian_core::history;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
@@ -78,11 +79,11 @@ pub(crate) async fn run(options: ScheduleOptions, node: Arc<Node>, reader: Arc<C
 impl ArchiveMover {
     async fn keep(&self) {
         let problems = &self.node.cluster.problems;
-        let mut next_sweep = Instant::now();
+        let mut next_sweep = runtime::now();
         let mut is_marked = false;
         loop {
-            tokio::time::sleep(ROUND_INTERVAL).await;
-            let (mut failure, sweeps) = (None, Instant::now() >= next_sweep);
+            runtime::sleep(ROUND_INTERVAL).await;
+            let (mut failure, sweeps) = (None, runtime::now() >= next_sweep);
             if !is_marked {
                 let marked = self.mark_this_node().await;
                 is_marked = matches!(marked, Ok(true));
@@ -97,14 +98,14 @@ impl ArchiveMover {
             let Some(error) = failure else {
                 problems.resolve(FAILED, "");
                 if sweeps {
-                    next_sweep = Instant::now() + SWEEP_INTERVAL;
+                    next_sweep = runtime::now() + SWEEP_INTERVAL;
                 }
                 continue;
             };
             let reason = format!("the archive of the history cannot be changed: {error}");
             let next_step = "remove the cause; old days stay on the nodes meanwhile";
             problems.report(FAILED, "", reason, next_step.to_owned());
-            tokio::time::sleep(RETRY_DELAY).await;
+            runtime::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -269,14 +270,14 @@ impl ArchiveMover {
         loop {
             let Err(error) = self.read_oldest().await else {
                 problems.resolve(UNREADABLE, "");
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                runtime::sleep(CHECK_INTERVAL).await;
                 continue;
             };
             let reason = format!("the archive of the history cannot be read: {error}");
             let next_step = "repair the storage; after a change of [backup], copy the folder \
                              `history` to the new place, and keep the key";
             problems.report(UNREADABLE, "", reason, next_step.to_owned());
-            tokio::time::sleep(RETRY_DELAY).await;
+            runtime::sleep(RETRY_DELAY).await;
         }
     }
 }

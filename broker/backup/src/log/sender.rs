@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
 use meridian_raft::{AnyGroup, Storage, last_applied};
@@ -103,12 +104,12 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>, every: D
         led: BTreeSet::new(),
         moments: Vec::new(),
         lacking_since: None,
-        round_at: Instant::now(),
-        noted_at: Instant::now(),
+        round_at: runtime::now(),
+        noted_at: runtime::now(),
         has_lost_lead: false,
     };
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        runtime::sleep(POLL_INTERVAL).await;
         // Entries are of no use without a backup. Until there is one, the log keeps them.
         let Some(last) = LastBackup::read(&sender.node) else {
             continue;
@@ -117,8 +118,8 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>, every: D
         sender.follow(&noted);
         sender.observe().await;
         watch.check(&sender.node, &noted, sender.moments.last());
-        if sender.round_at.elapsed() >= every {
-            sender.round_at = Instant::now();
+        if runtime::since(sender.round_at) >= every {
+            sender.round_at = runtime::now();
             let sent = sender.send(&last).await;
             sender.report(sent);
             sender.note(&noted).await;
@@ -248,7 +249,7 @@ impl LogSender {
         }
         if !self.wanted().is_empty() {
             let mut sending = self.schedule.sending.lock();
-            sending.waiting_since.get_or_insert_with(Instant::now);
+            sending.waiting_since.get_or_insert_with(runtime::now);
         }
     }
 
@@ -349,8 +350,8 @@ impl LogSender {
             self.lacking_since = None;
             return;
         }
-        let since = *self.lacking_since.get_or_insert_with(Instant::now);
-        if self.progress.has_gap || since.elapsed() < self.every * ROUNDS_UNTIL_GAP {
+        let since = *self.lacking_since.get_or_insert_with(runtime::now);
+        if self.progress.has_gap || runtime::since(since) < self.every * ROUNDS_UNTIL_GAP {
             return;
         }
         self.progress.has_gap = true;
@@ -397,14 +398,15 @@ impl LogSender {
                 } else {
                     META_ENTRIES_PER_NOTE
                 };
-        let is_time = self.has_lost_lead || self.noted_at.elapsed() >= self.every * ROUNDS_PER_NOTE;
+        let is_time =
+            self.has_lost_lead || runtime::since(self.noted_at) >= self.every * ROUNDS_PER_NOTE;
         let has_new_gap = self.progress.has_gap && !noted.has_gap;
         if has_new_gap || has_news && is_time {
             if let Err(error) = self.progress.note(&self.node).await {
                 tracing::debug!(%error, "Could not note the progress of the log's copy yet");
                 return;
             }
-            self.noted_at = Instant::now();
+            self.noted_at = runtime::now();
         }
         self.has_lost_lead = false;
     }

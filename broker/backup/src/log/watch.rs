@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_node::node::Node;
 use meridian_shard::META_GROUP;
 
@@ -44,7 +45,7 @@ impl Watch {
         now: Option<&ConsistentPoint>,
     ) {
         let now = now.filter(|_| node.cluster.meta.group().is_leader());
-        let late = self.late(noted, now, Instant::now());
+        let late = self.late(noted, now, runtime::now());
         if late.is_empty() {
             node.cluster.problems.resolve(STALLED, "");
             return;
@@ -94,7 +95,7 @@ mod tests {
             at_ms: 0,
             last_entries: groups.into(),
         };
-        let (mut watch, begun) = (Watch::new(Duration::from_secs(5)), Instant::now());
+        let (mut watch, begun) = (Watch::new(Duration::from_secs(5)), runtime::now());
         let mut noted = LogCopyProgress::default();
         let mut late = |noted: &LogCopyProgress, seconds| {
             watch.late(noted, Some(&now), begun + Duration::from_secs(seconds))

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
 use meridian_config::BridgeConfig;
 use meridian_core::broker::Broker;
 use meridian_core::router::{Owner, RoutedMessage, text};
@@ -65,7 +66,7 @@ impl<'a> BridgeIntake<'a> {
             waiting_bytes: 0,
             newest: HashMap::new(),
             arrived: 0,
-            progressed_at: Instant::now(),
+            progressed_at: runtime::now(),
         }
     }
 
@@ -79,14 +80,14 @@ impl<'a> BridgeIntake<'a> {
     pub(super) fn waited(&self) -> Duration {
         match self.waiting.is_empty() {
             true => Duration::ZERO,
-            false => self.progressed_at.elapsed(),
+            false => runtime::since(self.progressed_at),
         }
     }
 
     /// Adds a message. It is published while [`BridgeIntake::next_done`] is awaited.
     pub(super) fn push(&mut self, publish: Publish) {
         if self.waiting.is_empty() {
-            self.progressed_at = Instant::now();
+            self.progressed_at = runtime::now();
         }
         self.arrived += 1;
         let message = self.local_message(&publish);
@@ -120,7 +121,7 @@ impl<'a> BridgeIntake<'a> {
     pub(super) async fn next_done(&mut self) -> Option<DoneMessage> {
         let done = self.waiting.next().await?;
         self.waiting_bytes -= done.bytes;
-        self.progressed_at = Instant::now();
+        self.progressed_at = runtime::now();
         if let Some(topic) = &done.topic
             && (self.newest.get(topic)).is_some_and(|(number, _)| *number == done.number)
         {
@@ -164,6 +165,6 @@ async fn publish_until_stored(broker: &Broker, message: RoutedMessage) {
     // Not every broker sets DUP, so each message may be one that another node has published.
     while let Err(refusal) = broker.publish_again(message.clone(), true).await {
         tracing::debug!(topic = %message.topic, %refusal, "A message of a bridge waits");
-        tokio::time::sleep(RETRY_DELAY).await;
+        runtime::sleep(RETRY_DELAY).await;
     }
 }

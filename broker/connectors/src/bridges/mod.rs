@@ -8,10 +8,12 @@ mod intake;
 mod status;
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use intake::BridgeIntake;
+use meridian_base::runtime;
 use meridian_cluster::duty::{Duty, Lead};
 use meridian_config::{BridgeConfig, Config};
 use meridian_node::node::Node;
@@ -63,7 +65,7 @@ impl Duty for BridgeReceiver {
             SinkError::Retry(_) => RETRY_DELAY,
             SinkError::Blocked(_) => BLOCKED_DELAY,
         };
-        tokio::time::sleep(delay).await;
+        runtime::sleep(delay).await;
         Ok(())
     }
 
@@ -80,7 +82,7 @@ async fn receive(
 ) -> Result<Infallible, SinkError> {
     let mut subscriber = MqttSubscriber::open(&bridge.subscriber).await?;
     let mut intake = BridgeIntake::new(&node.broker, bridge);
-    let mut checks = tokio::time::interval(POLL_INTERVAL);
+    let mut check = runtime::Timer::new(runtime::now());
     loop {
         let has_room = intake.has_room();
         tokio::select! {
@@ -94,7 +96,10 @@ async fn receive(
                     subscriber.acknowledge(id)?;
                 }
             }
-            _ = checks.tick() => status.waits_for(intake.waited()),
+            () = poll_fn(|context| check.poll(context)) => {
+                status.waits_for(intake.waited());
+                check.reset(runtime::now() + POLL_INTERVAL);
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use meridian_base::problems::Problems;
+use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
 use meridian_sinks::SinkError;
 use metrics::{Counter, Gauge};
@@ -105,8 +106,8 @@ impl BridgeStatus {
             return;
         }
         let mut logged_at = self.drop_logged_at.lock();
-        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            *logged_at = Some(Instant::now());
+        if logged_at.is_none_or(|at| runtime::since(at) >= LOG_INTERVAL) {
+            *logged_at = Some(runtime::now());
             let (topic, reason) = (topic.map(TopicName::as_str), RESULTS[outcome as usize]);
             tracing::warn!(
                 bridge = self.name,

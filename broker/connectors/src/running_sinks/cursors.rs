@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{Shard, Shards};
 use meridian_shard::log;
@@ -156,7 +157,7 @@ impl SinkCursors {
                 }
             }
             tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = runtime::sleep(INTERVAL) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }
@@ -168,7 +169,7 @@ impl SinkCursors {
         let of_shard = noted
             .iter()
             .filter_map(|(sink, cursors)| Some((sink, *cursors.get(&shard.name)?)));
-        let state = shard.state.lock();
+        let state = shard.outline();
         let is_unlogged = |(sink, next): &(&String, u64)| state.sink_cursor(sink) < Some(*next);
         let unlogged = of_shard.filter(is_unlogged);
         unlogged.map(|(sink, next)| (sink.clone(), next)).collect()
@@ -181,7 +182,7 @@ impl SinkCursors {
             old.retain(|(path, sink, cursors)| {
                 let is_logged = |(shard, next): (&String, &u64)| {
                     let shard = self.shards.named(shard);
-                    shard.is_none_or(|shard| shard.state.lock().sink_cursor(sink) >= Some(*next))
+                    shard.is_none_or(|shard| shard.outline().sink_cursor(sink) >= Some(*next))
                 };
                 if !cursors.iter().all(is_logged) {
                     return true;
@@ -196,7 +197,7 @@ impl SinkCursors {
                 return;
             }
             tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = runtime::sleep(POLL_INTERVAL) => {}
                 _ = stop.changed() => {}
             }
         }
@@ -208,7 +209,7 @@ impl SinkCursors {
 async fn given_up(stop: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone, which is equivalent to a stop.
     drop(stop.wait_for(|stop| *stop).await);
-    tokio::time::sleep(STOP_TIMEOUT).await;
+    runtime::sleep(STOP_TIMEOUT).await;
 }
 
 /// Reads a file of cursors, if it exists.

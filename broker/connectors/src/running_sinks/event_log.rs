@@ -66,7 +66,7 @@ impl ShardEvents {
             return false;
         }
         if let Some(from) = gained.get_mut(&shard.name) {
-            from.get_or_insert_with(|| shard.state.lock().first_offset().0);
+            from.get_or_insert_with(|| shard.outline().first_offset().0);
         }
         true
     }
