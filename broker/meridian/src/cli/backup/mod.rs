@@ -15,12 +15,13 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use meridian_backup::{Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text};
 use meridian_config::units;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use self::place::{BackupArgs, PlaceArgs};
 use self::restore::RestoreArgs;
 use super::CommandResult;
-use super::api::{ApiArgs, table};
+use super::api::ApiArgs;
 use super::progress::with_progress;
 use super::terminal::{counted, printable};
 
@@ -113,30 +114,44 @@ fn described(name: &str, manifest: &Manifest) -> Value {
     })
 }
 
+/// An element of `backup list --json`.
+#[derive(Serialize)]
+struct ListedBackup {
+    #[serde(flatten)]
+    backup: Value,
+    readable: bool,
+}
+
+/// Formats a value that may be missing.
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| printable(&value.to_string()))
+}
+
 fn list(place: &PlaceArgs, json: bool) -> CommandResult {
     let archive = place.open()?;
     let listed = super::runtime()?.block_on(archive.list());
     let listed = listed.map_err(|error| error.to_string())?;
-    let rows = listed.backups.iter().map(|(name, manifest)| {
-        let mut row = described(name, manifest);
-        row["readable"] = archive.can_read(manifest).into();
-        row
-    });
-    let rows: Vec<Value> = rows.collect();
-    let answer = json!({ "data": rows, "meta": { "cursor": null } });
     if json {
-        print_stdout!("{answer}");
+        let rows = listed.backups.iter().map(|(name, manifest)| ListedBackup {
+            backup: described(name, manifest),
+            readable: archive.can_read(manifest),
+        });
+        let rows = Vec::from_iter(rows);
+        print_stdout!("{}", json!({ "data": rows, "meta": { "cursor": null } }));
     } else {
-        let columns = [
-            "name",
-            "taken_at",
-            "bytes",
-            "release",
-            "cluster_id",
-            "devices",
-            "readable",
-        ];
-        table(&answer, &columns);
+        print_stdout!("name\ttaken_at\tbytes\trelease\tcluster_id\tdevices\treadable");
+        for (name, manifest) in &listed.backups {
+            let cells = [
+                printable(name),
+                printable(&manifest.taken_at),
+                manifest.bytes().to_string(),
+                printable(&manifest.origin.release),
+                printable(&manifest.origin.cluster_id),
+                cell(manifest.summary.as_ref().map(|summary| summary.devices)),
+                archive.can_read(manifest).to_string(),
+            ];
+            print_stdout!("{}", cells.join("\t"));
+        }
         if (listed.backups.iter()).any(|(_, manifest)| !archive.can_read(manifest)) {
             print_stderr!(
                 "meridian: backups that are not readable have another key than --key-file, or \
