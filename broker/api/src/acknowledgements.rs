@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use meridian_fleet::acknowledgements::{Acknowledgement, acknowledge, all, reopen};
+use meridian_fleet::acknowledgements::{self, Acknowledgement, acknowledge, reopen};
 use meridian_gateways::http::{HttpProblem, read_body};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -72,8 +72,8 @@ pub(crate) async fn list(
     parameters: Parameters,
 ) -> Result<Json<AcknowledgedPage>, HttpProblem> {
     let since_ms = parameters.since()?;
-    let mut found = all(&api.node.cluster.meta.lock());
-    found.retain(|one| one.ts >= since_ms && caller.regions().has(&one.region));
+    let mut found = acknowledgements::list(&api.node, caller.scope());
+    found.retain(|one| one.ts >= since_ms);
     let entries = found.iter().map(|one| (place_in_list(one), entry(one)));
     request::page(&parameters, entries.collect()).map(Json)
 }
@@ -93,13 +93,7 @@ pub(crate) async fn add(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<Acknowledged>, HttpProblem> {
-    let mut done = acknowledge(
-        &api.node,
-        caller.regions(),
-        caller.user.as_deref(),
-        [id.clone()].into(),
-    )
-    .await?;
+    let mut done = acknowledge(&api.node, caller.scope(), [id.clone()].into()).await?;
     let done = done.pop().ok_or_else(|| {
         HttpProblem::not_found(format!("the event log has no alert {id}, or no longer"))
     })?;
@@ -143,15 +137,9 @@ pub(crate) async fn add_many(
             format!("must have at most {IDS_MAX} ids: send further ones in another request");
         return Err(HttpProblem::invalid("/event_ids", detail));
     }
-    let done = acknowledge(
-        &api.node,
-        caller.regions(),
-        caller.user.as_deref(),
-        event_ids.into_iter().collect(),
-    )
-    .await?;
+    let done = acknowledge(&api.node, caller.scope(), event_ids.into_iter().collect()).await?;
     let object = AuditedObject(format!("{} alerts", done.len()));
-    let data = done.iter().map(entry).collect();
+    let data = done.iter().map(|one| entry(one)).collect();
     Ok((Extension(object), Json(AcknowledgedAlerts { data })))
 }
 
@@ -166,6 +154,6 @@ pub(crate) async fn remove(
     caller: Caller,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    reopen(&api.node, caller.regions(), id).await?;
+    reopen(&api.node, caller.scope(), id).await?;
     Ok(StatusCode::NO_CONTENT)
 }

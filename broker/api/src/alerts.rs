@@ -3,9 +3,9 @@
 use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
-use meridian_auth::VisibleRegions;
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_core::vehicles::CurrentVehicles;
-use meridian_fleet::acknowledgements::by_event;
+use meridian_fleet::acknowledgements::AcknowledgementIndex;
 use meridian_fleet::places::PlaceFences;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::AlertKind;
@@ -129,22 +129,23 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<Paged<Value>>, HttpProblem> {
-    let found = find(&api, caller.regions(), &parameters, LIMIT_MAX).await;
+    let found = find(&api, caller.scope(), &parameters, LIMIT_MAX).await;
     found.map(Json)
 }
 
-/// The answer of [`list`] for a caller with these regions, with at most `limit` alerts if the
+/// The answer of [`list`] for a caller with this scope, with at most `limit` alerts if the
 /// parameters have no limit.
 pub(crate) async fn find(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: &Scope,
     parameters: &Parameters,
     limit: usize,
 ) -> Result<Paged<Value>, HttpProblem> {
+    let regions = scope.regions();
     let limit = parameters.limit(limit)?;
     let filter = AlertSelection::read(&api.node, parameters, regions)?;
     let wanted = parameters.boolean("acknowledged")?;
-    let known = by_event(&api.node.cluster.meta.lock());
+    let known = AcknowledgementIndex::read(&api.node, scope);
     let places = PlaceFences::new(api.node.cluster.meta.lock().fences().clone());
     let rows = match &filter.device {
         Some(device) => {
@@ -160,7 +161,7 @@ pub(crate) async fn find(
             log::event::Body::Correction(of) if of.before.is_none() => of.alert.as_ref()?,
             _ => return None,
         };
-        let acknowledged = known.get(&alert.event_id);
+        let acknowledged = known.get(&alert.event_id).map(AsRef::as_ref);
         if !filter.has(alert) || wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
             return None;
         }

@@ -4,12 +4,10 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use meridian_base::clock::wall_ms;
-use meridian_fleet::notifications::{DeliveryFailure, RuleRecipient};
-use meridian_fleet::reports::schedule::ReportSchedule;
-use meridian_fleet::reports::sender::{SentReports, compose, send};
-use meridian_fleet::saved::SavedSettings;
-use meridian_gateways::http::HttpProblem;
+use meridian_fleet::notifications::DeliveryFailure;
+use meridian_fleet::reports::{ReportSchedule, save_schedule, schedule_failures, test_schedule};
+use meridian_fleet::saved::{self, SavedSettings};
+use meridian_gateways::http::{HttpProblem, read_body};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -17,7 +15,7 @@ use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use crate::notifications::{TestMessages, configured, saved, shown_failures};
+use crate::notifications::{SETTINGS_BYTES_MAX, TestMessages, configured};
 use crate::{Api, ApiState};
 
 /// A schedule with its state.
@@ -34,13 +32,12 @@ type ReportSchedulePage = Paged<SavedReportSchedule>;
 fn answer(
     api: &Api,
     caller: &Caller,
-    schedule: SavedSettings<ReportSchedule>,
+    schedule: &SavedSettings<ReportSchedule>,
 ) -> SavedReportSchedule {
-    let failures = SentReports::of(&api.node.cluster.meta.lock(), &schedule).failures();
     SavedReportSchedule {
-        failures: shown_failures(caller, failures),
-        id: schedule.id,
-        settings: schedule.settings,
+        id: schedule.id().to_owned(),
+        settings: schedule.settings().clone(),
+        failures: schedule_failures(&api.node, caller.scope(), schedule),
     }
 }
 
@@ -55,8 +52,8 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<ReportSchedulePage>, HttpProblem> {
-    let all = saved::all::<ReportSchedule>(&api, &caller).into_iter();
-    let entries = all.map(|schedule| (schedule.id.clone(), answer(&api, &caller, schedule)));
+    let all = saved::list::<ReportSchedule>(&api.node, caller.scope()).into_iter();
+    let entries = all.map(|schedule| (schedule.id().to_owned(), answer(&api, &caller, &schedule)));
     request::page(&parameters, entries.collect()).map(Json)
 }
 
@@ -77,15 +74,9 @@ pub(crate) async fn put(
     body: Body,
 ) -> Result<Json<SavedReportSchedule>, HttpProblem> {
     let options = &configured(&api)?.options;
-    let mut wanted = saved::read::<ReportSchedule>(&api, &caller, &id, body).await?;
-    wanted.settings.check(options).map_err(saved::invalid)?;
-    if let Some(tenant) = &wanted.tenant
-        && !wanted.settings.fence.is_empty()
-    {
-        wanted.settings.fence = saved::fence_id(&api, tenant, &wanted.settings.fence);
-    }
-    let schedule = saved::put(&api, &caller, wanted).await?;
-    Ok(Json(answer(&api, &caller, schedule)))
+    let settings = request::object(&read_body(body, SETTINGS_BYTES_MAX).await?)?;
+    let schedule = save_schedule(&api.node, caller.scope(), options, &id, settings).await?;
+    Ok(Json(answer(&api, &caller, &schedule)))
 }
 
 /// Remove the schedule of a report.
@@ -101,7 +92,8 @@ pub(crate) async fn remove(
     caller: Caller,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    saved::remove::<ReportSchedule>(&api, &caller, &id).await
+    saved::remove::<ReportSchedule>(&api.node, caller.scope(), &id).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Send the report of the last whole day or week now. The scheduled mails stay as they are.
@@ -118,15 +110,8 @@ pub(crate) async fn test(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<TestMessages>, HttpProblem> {
-    let schedule = saved::find::<ReportSchedule>(&api, &caller, &id)?.settings;
+    let schedule = saved::find::<ReportSchedule>(&api.node, caller.scope(), &id)?;
     let channels = configured(&api)?;
-    let mail = match schedule.period(wall_ms(), 0) {
-        Some(period) => compose(&api.node, &schedule, period).await,
-        None => Err("the clock of the node shows no valid date".to_owned()),
-    };
-    let addresses = schedule.recipients.iter();
-    let sends = addresses.clone().map(|to| send(channels, &mail, to));
-    let results = futures::future::join_all(sends).await;
-    let recipients = addresses.map(|to| RuleRecipient::by_mail(to));
-    Ok(Json(TestMessages::of(&caller, recipients.zip(results))))
+    let data = test_schedule(&api.node, caller.scope(), channels, &schedule).await;
+    Ok(Json(TestMessages { data }))
 }

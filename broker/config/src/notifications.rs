@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
 use meridian_fleet::notifications::{
-    BodyFormat, BodyTemplate, MailLogin, MailSecurity, MailServer, MessageService,
+    BodyFormat, BodyTemplate, MailConnection, MailLogin, MailSecurity, MailServer, MessageService,
     NotificationOptions, read_password,
 };
 use meridian_fleet::push::PushOptions;
@@ -132,7 +132,7 @@ fn mail_server(keys: MailKeys) -> Result<MailServer, KeyMistake> {
         (None, Some(_)) => return Err(missing("username", "the user of the password")),
         (Some(_), None) => return Err(missing("password_file", "the file of the password")),
         (Some(username), Some(password_file)) => {
-            read_password(&password_file).map_err(|detail| ("password_file", detail))?;
+            read_password(&password_file).map_err(|error| ("password_file", error.to_string()))?;
             Some(MailLogin {
                 username,
                 password_file,
@@ -149,8 +149,13 @@ fn mail_server(keys: MailKeys) -> Result<MailServer, KeyMistake> {
         MailSecurity::Tls => 465,
         MailSecurity::None => 25,
     });
-    let encryption = (keys.security, keys.ca.as_deref());
-    MailServer::new((host, port), encryption, &from, login)
+    let connection = MailConnection {
+        host,
+        port,
+        security: keys.security,
+        ca: keys.ca,
+    };
+    MailServer::new(connection, &from, login).map_err(|error| (error.key(), error.to_string()))
 }
 
 fn service(name: &str, keys: MessageServiceKeys) -> Result<MessageService, KeyMistake> {
@@ -164,7 +169,8 @@ fn service(name: &str, keys: MessageServiceKeys) -> Result<MessageService, KeyMi
     }
     target.check_ca().map_err(|detail| ("ca", detail))?;
     let body = (keys.body).ok_or_else(|| missing("body", r#"'{"text": "{{text}}"}'"#))?;
-    let body = BodyTemplate::new(keys.format, &body).map_err(|detail| ("body", detail))?;
+    let body =
+        BodyTemplate::new(keys.format, &body).map_err(|error| ("body", error.to_string()))?;
     Ok(MessageService {
         name: name.to_owned(),
         target: Secret::new(target),

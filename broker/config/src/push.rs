@@ -25,7 +25,7 @@ keys! {
         contact: Option<String> = Key::parsed("URL", contact_address),
         /// Hosts of the push services to which the node may send alerts. A name that begins with
         /// `*.` stands for all hosts below it. The default serves Chrome, Edge, Firefox and Safari.
-        hosts: Vec<PushHost> = Key::list("hosts", &PushHost::DEFAULT).each(str::parse),
+        hosts: Vec<PushHost> = Key::list("hosts", &PushHost::DEFAULT).each(push_host),
     }
 }
 
@@ -69,6 +69,10 @@ pub(super) fn read(
     let sink = SinkConfig::for_alerts(SinkKind::Push(Arc::clone(&options)));
     sinks.insert(SINK.to_owned(), sink);
     Some(options)
+}
+
+fn push_host(text: &str) -> Result<PushHost, String> {
+    text.parse::<PushHost>().map_err(|error| error.to_string())
 }
 
 /// An address that push services accept (RFC 8292 §2.1).

@@ -1,42 +1,31 @@
 //! Acknowledged alerts: all dispatchers see that one of them takes care of an alert.
 //!
-//! They are facts in the meta group, which every node has. A new one displaces one whose alert has
-//! left the event log. At the limit, it displaces the oldest one of the tenant that has most, whose
-//! alert is then open again.
+//! They are records in the meta group, which every node has. A new one displaces one whose alert
+//! has left the event log. At the limit, it displaces the oldest one of the tenant that has most,
+//! whose alert is then open again.
 
 use std::collections::{BTreeSet, HashMap};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::Hasher as _;
 use std::io;
 use std::sync::Arc;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::{RecordOwner, Scope};
 use meridian_base::clock::wall_ms;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
-use meridian_core::shards::CommandRefusal;
+use meridian_cluster::table::{LimitOf, RoomLimit, TableError, TableRecord};
 use meridian_node::node::Node;
 use meridian_proto::v1;
 use meridian_queries::history::event_log::ShardEventLog;
 use meridian_queries::history::{HistoryQueryError, events, stored};
-use meridian_shard::{MetaState, Offset, facts, log};
+use meridian_shard::{Offset, facts, log};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
-
-use meridian_cluster::table::largest_owner_first;
-
-/// Number of acknowledgements.
-const ACKNOWLEDGEMENTS_MAX: usize = 4000;
-/// Changes of the meta group that one request has under way.
-const CHANGES_MAX: usize = 50;
-/// Characters that are kept of a user name.
-const NAME_CHARS_MAX: usize = 100;
-
-/// Two changes on this node would otherwise both count as the first one.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+use siphasher::sip::SipHasher13;
 
 /// An acknowledged alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledgement {
-    /// Ends the key of its fact.
+    /// The id of the record: the [`hash`] of `event_id`. Release 0.2 chose any free number below
+    /// 4000 instead, and such records keep their ids.
     place: u64,
     pub event_id: String,
     pub region: String,
@@ -47,11 +36,21 @@ pub struct Acknowledgement {
     pub at_ms: i64,
 }
 
-impl Acknowledgement {
-    fn key(&self) -> String {
-        facts::key(facts::ACKNOWLEDGED, self.place)
+impl TableRecord for Acknowledgement {
+    const PREFIX: &'static str = facts::ACKNOWLEDGED;
+    const NOUN: &'static str = "acknowledgement";
+    const LIMITS: &'static [RoomLimit] = &[RoomLimit::displacing(LimitOf::Cluster, 4000)];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::Region(&self.region)
     }
 
+    fn time_ms(&self) -> i64 {
+        self.at_ms
+    }
+}
+
+impl Acknowledgement {
     /// Whether the history or the event log still has the alert.
     fn is_logged(&self, node: &Node) -> bool {
         if stored::is_complete(node) && stored::complete_since_ms(node) <= Some(self.ts) {
@@ -59,7 +58,7 @@ impl Acknowledgement {
         }
         let place = split(&self.event_id);
         let shard = place.and_then(|(shard, offset)| Some((node.shards.named(shard)?, offset)));
-        shard.is_some_and(|(shard, offset)| offset >= shard.state.lock().first_offset())
+        shard.is_some_and(|(shard, offset)| offset >= shard.outline().first_offset())
     }
 }
 
@@ -70,105 +69,95 @@ pub enum AcknowledgementError {
     NotAcknowledged { event_id: String },
     #[error(transparent)]
     History(#[from] HistoryQueryError),
-    #[error("the cluster could not save it ({0}): try again")]
-    Unsaved(#[from] CommandRefusal),
+    #[error(transparent)]
+    Table(#[from] TableError),
 }
 
 impl OperationError for AcknowledgementError {
     fn kind(&self) -> OperationErrorKind {
         match self {
             Self::NotAcknowledged { .. } => OperationErrorKind::NotFound,
-            Self::History(_) | Self::Unsaved(_) => OperationErrorKind::Unavailable,
+            Self::History(_) => OperationErrorKind::Unavailable,
+            Self::Table(error) => error.kind(),
         }
     }
 }
 
-/// All acknowledgements.
-pub fn all(meta: &MetaState) -> Vec<Acknowledgement> {
-    meta.facts().json_below(facts::ACKNOWLEDGED)
+/// The acknowledgements of one moment, by the ids of their alerts. It also finds those of release
+/// 0.2, whose keys do not follow from their alerts.
+pub struct AcknowledgementIndex(HashMap<String, Arc<Acknowledgement>>);
+
+impl AcknowledgementIndex {
+    /// Shares the parsed records with the table, and indexes them outside its lock.
+    pub fn read(node: &Node, scope: &Scope) -> Self {
+        Self::of(list(node, scope))
+    }
+
+    pub(crate) fn of(records: Vec<Arc<Acknowledgement>>) -> Self {
+        let entries = records.into_iter().map(|one| (one.event_id.clone(), one));
+        AcknowledgementIndex(entries.collect())
+    }
+
+    pub fn get(&self, event_id: &str) -> Option<&Arc<Acknowledgement>> {
+        self.0.get(event_id)
+    }
 }
 
-/// All acknowledgements, by the ids of their alerts.
-pub fn by_event(meta: &MetaState) -> HashMap<String, Acknowledgement> {
-    let known = all(meta).into_iter();
-    known.map(|one| (one.event_id.clone(), one)).collect()
+/// The acknowledgements that `scope` covers.
+pub fn list(node: &Node, scope: &Scope) -> Vec<Arc<Acknowledgement>> {
+    node.table(scope).list()
 }
 
-/// Acknowledges those of the alerts that are in `regions`, and returns their acknowledgements.
+/// Acknowledges those of the alerts that `scope` covers, and returns their acknowledgements in the
+/// order of `ids`. The first one of an alert counts, on whichever node it was made.
 pub async fn acknowledge(
     node: &Arc<Node>,
-    regions: &VisibleRegions,
-    user: Option<&str>,
+    scope: &Scope,
     ids: BTreeSet<String>,
-) -> Result<Vec<Acknowledgement>, AcknowledgementError> {
+) -> Result<Vec<Arc<Acknowledgement>>, AcknowledgementError> {
     let mut alerts = Vec::new();
-    for id in ids {
-        let alert = find(node, id).await?;
-        alerts.extend(alert.filter(|alert| regions.has(&alert.region)));
+    for id in &ids {
+        let alert = find(node, id.clone()).await?;
+        alerts.extend(alert.filter(|alert| scope.has_region(&alert.region)));
     }
-    let _one_at_a_time = ONE_AT_A_TIME.lock().await;
-    let mut known = by_event(&node.cluster.meta.lock());
-    let (mut done, mut entries) = (Vec::new(), Vec::new());
-    let count = known.len();
+    let known = AcknowledgementIndex::read(node, scope);
+    let (mut wanted, mut added) = (Vec::new(), 0);
     for alert in alerts {
-        done.push(known.remove(&alert.event_id).unwrap_or_else(|| {
-            let new = Acknowledgement {
-                place: hash(&alert.event_id),
-                event_id: alert.event_id,
-                region: alert.region,
-                ts: alert.ts_ms,
-                by: user.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
-                at_ms: wall_ms(),
-            };
-            entries.push(facts::put_json(&new.key(), &new));
-            new
-        }));
+        // The table also gets the known ones, so that the new ones do not displace them.
+        let earlier = known.get(&alert.event_id);
+        added += usize::from(earlier.is_none());
+        let new = Acknowledgement {
+            place: earlier.map_or_else(|| hash(&alert.event_id), |earlier| earlier.place),
+            event_id: alert.event_id,
+            region: alert.region,
+            ts: alert.ts_ms,
+            by: scope.author(),
+            at_ms: wall_ms(),
+        };
+        wanted.push((new.place.to_string(), new));
     }
-    if !entries.is_empty() {
-        let (others, added) = (known.into_values().collect(), entries.len());
-        let accounts = node.broker.auth.cluster();
-        let old = displaced(
-            others,
-            (count, added),
-            |one| one.is_logged(node),
-            |region| Some(Arc::clone(&accounts.tenant_of_region(region)?.name)),
-        );
-        change_all(
-            node,
-            old.iter().map(|one| facts::delete(&one.key())).collect(),
-        )
+    let all = node.table::<Acknowledgement>(Scope::cluster());
+    let is_needed = |one: &Acknowledgement| ids.contains(&one.event_id) || one.is_logged(node);
+    let places = outdated(all.list(), added, is_needed);
+    all.remove_where(&|_, one| places.contains(&one.place))
         .await?;
-        change_all(node, entries).await?;
-    }
-    Ok(done)
+    Ok(node.table(scope).insert_all_new(wanted).await?)
 }
 
-/// Makes several changes at a time, so that they share flushes of the log.
-async fn change_all(node: &Node, entries: Vec<log::MetaEntry>) -> Result<(), AcknowledgementError> {
-    for part in entries.chunks(CHANGES_MAX) {
-        let changes = part
-            .iter()
-            .map(|entry| node.cluster.meta.change_fact(entry.clone()));
-        futures::future::try_join_all(changes).await?;
-    }
-    Ok(())
-}
-
-/// Opens an acknowledged alert again, if it is in `regions`.
+/// Opens an acknowledged alert again.
 pub async fn reopen(
     node: &Node,
-    regions: &VisibleRegions,
+    scope: &Scope,
     event_id: String,
 ) -> Result<(), AcknowledgementError> {
-    let _one_at_a_time = ONE_AT_A_TIME.lock().await;
-    let mut found = all(&node.cluster.meta.lock());
-    // Two nodes may have acknowledged the alert at the same time.
-    found.retain(|one| one.event_id == event_id && regions.has(&one.region));
-    if found.is_empty() {
+    let table = node.table::<Acknowledgement>(scope);
+    if !table.list().iter().any(|one| one.event_id == event_id) {
         return Err(AcknowledgementError::NotAcknowledged { event_id });
     }
-    let deletions = found.iter().map(|one| facts::delete(&one.key())).collect();
-    change_all(node, deletions).await
+    // Release 0.2 may have stored several records for one alert.
+    Ok(table
+        .remove_where(&|_, one| one.event_id == event_id)
+        .await?)
 }
 
 /// The shard and the offset in the id of an event.
@@ -207,34 +196,29 @@ async fn find(node: &Arc<Node>, id: String) -> Result<Option<v1::Alert>, History
     events::from_disk(read).await
 }
 
+/// Must never change: the first acknowledgement counts only if all nodes choose the same key.
 fn hash(event_id: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    event_id.hash(&mut hasher);
+    let mut hasher = SipHasher13::new_with_keys(0, 0);
+    hasher.write(event_id.as_bytes());
+    hasher.write_u8(0xff);
     hasher.finish()
 }
 
-/// Those of `others` that new acknowledgements displace. `count` are there, and `added` are new.
-fn displaced(
-    mut others: Vec<Acknowledgement>,
-    (count, added): (usize, usize),
-    is_logged: impl Fn(&Acknowledgement) -> bool,
-    tenant_of_region: impl Fn(&str) -> Option<Arc<str>>,
-) -> Vec<Acknowledgement> {
-    others.sort_by_key(|one| one.at_ms);
-    let (logged, mut displaced): (Vec<_>, Vec<_>) = others.into_iter().partition(is_logged);
-    let outdated = displaced.len().min(added);
-    displaced.extend(largest_owner_first(logged, |one| {
-        tenant_of_region(&one.region)
-    }));
-    // Nodes that add some at the same time can exceed the limit.
-    let excess = (count + added).saturating_sub(ACKNOWLEDGEMENTS_MAX);
-    displaced.truncate(excess.max(outdated));
-    displaced
+/// The places of the oldest `count` acknowledgements that are no longer needed.
+fn outdated(
+    mut known: Vec<Arc<Acknowledgement>>,
+    count: usize,
+    is_needed: impl Fn(&Acknowledgement) -> bool,
+) -> BTreeSet<u64> {
+    known.sort_by_key(|one| one.at_ms);
+    let outdated = known.iter().filter(|one| !is_needed(one));
+    outdated.take(count).map(|one| one.place).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use meridian_shard::MemoryStore;
+    use meridian_cluster::table::Records;
+    use meridian_shard::{MemoryStore, MetaState};
 
     use super::*;
 
@@ -250,28 +234,31 @@ mod tests {
     }
 
     #[test]
-    fn stored_acknowledgements_are_read() {
+    fn an_acknowledgement_under_a_key_of_release_0_2_is_found() {
         let text =
             br#"{"place":7,"event_id":"hel-7","region":"hel","ts":0,"by":null,"at_ms":1007}"#;
         let entry = facts::put("acknowledged-7", text.to_vec());
         let mut meta = MetaState::default();
         meta.apply(&entry, &mut MemoryStore::default());
-        assert_eq!(by_event(&meta)["hel-7"], acknowledged(7));
+        let index = AcknowledgementIndex::of(Records::new(&meta, Scope::cluster()).list());
+        assert_eq!(**index.get("hel-7").unwrap(), acknowledged(7));
     }
 
     #[test]
-    fn a_new_acknowledgement_displaces_an_outdated_one_or_at_the_limit_the_oldest() {
-        let displaced = |count, outdated| -> Vec<u64> {
-            let known: Vec<_> = (0..count).rev().map(acknowledged).collect();
-            let counts = (known.len(), 1);
-            let displaced = displaced(known, counts, |one| Some(one.place) != outdated, |_| None);
-            displaced.iter().map(|one| one.place).collect()
+    fn the_hash_is_that_of_release_0_3() {
+        assert_eq!(hash("hel-7"), 14_368_089_547_913_274_375);
+        assert_eq!(hash("us-east#r2-1234567"), 18_125_078_117_738_653);
+    }
+
+    #[test]
+    fn each_new_acknowledgement_displaces_the_oldest_outdated_one() {
+        let displaced = |count| {
+            let known = (0..10).rev().map(acknowledged).map(Arc::new).collect();
+            Vec::from_iter(outdated(known, count, |one| ![5, 8].contains(&one.place)))
         };
-        assert_eq!(displaced(3999, None), [0; 0]);
-        assert_eq!(displaced(10, Some(5)), [5]);
-        assert_eq!(displaced(4000, None), [0]);
-        assert_eq!(displaced(4000, Some(5)), [5]);
-        assert_eq!(displaced(4002, Some(5)), [5, 0, 1]);
+        assert!(displaced(0).is_empty());
+        assert_eq!(displaced(1), [5]);
+        assert_eq!(displaced(3), [5, 8]);
     }
 
     #[test]

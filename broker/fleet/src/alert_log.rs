@@ -19,7 +19,7 @@ pub(crate) fn open(
         // A new sink has missed nothing.
         let first = || {
             let shard = node.shards.named(name);
-            shard.map_or(0, |shard| shard.state.lock().first_offset().0)
+            shard.map_or(0, |shard| shard.outline().first_offset().0)
         };
         (name.clone(), known.unwrap_or_else(first))
     };

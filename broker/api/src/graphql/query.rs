@@ -124,8 +124,7 @@ impl Query {
     ) -> Result<Option<AlertPage>> {
         let others = json!({ "order": order, "limit": limit, "cursor": cursor });
         let parameters = parameters(&filter, &others);
-        let regions = caller(ctx).regions();
-        events(alerts::find(api(ctx), regions, &parameters, LIMIT).await)
+        events(alerts::find(api(ctx), caller(ctx).scope(), &parameters, LIMIT).await)
     }
 
     /// Fences, by id

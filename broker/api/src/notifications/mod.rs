@@ -1,19 +1,21 @@
 //! The routes of the rules for alerts; see [`meridian_fleet::notifications`].
 
 pub(crate) mod rules;
-pub(crate) mod saved;
 
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use meridian_fleet::notifications::{Channel, Channels, DeliveryFailure, RuleRecipient};
+use meridian_fleet::notifications::{Channels, TestMessage};
 use meridian_gateways::http::HttpProblem;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::{Api, ApiState};
+
+/// Largest rule or report schedule.
+pub(crate) const SETTINGS_BYTES_MAX: usize = 16 << 10;
 
 /// The channels that rules can use.
 #[derive(Serialize, ToSchema)]
@@ -36,49 +38,7 @@ struct ServiceChannel {
 /// The results of a test.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct TestMessages {
-    data: Vec<TestMessage>,
-}
-
-/// The result of a test for one recipient.
-#[derive(Serialize, ToSchema)]
-struct TestMessage {
-    recipient: RuleRecipient,
-    /// The cause of a failure, in English; null if the message was accepted.
-    #[schema(required)]
-    error: Option<String>,
-}
-
-impl TestMessages {
-    pub(crate) fn of(
-        caller: &Caller,
-        results: impl Iterator<Item = (RuleRecipient, Result<(), String>)>,
-    ) -> Self {
-        let data = results.map(|(recipient, result)| TestMessage {
-            error: result.err().map(|error| cause(caller, &recipient, error)),
-            recipient,
-        });
-        TestMessages {
-            data: data.collect(),
-        }
-    }
-}
-
-/// The cause of a failure, as the caller may read it: that of a mail names servers of the provider.
-fn cause(caller: &Caller, recipient: &RuleRecipient, error: String) -> String {
-    match caller.tenant.is_some() && recipient.channel == Channel::Mail {
-        true => "the mail was not sent: check the address, or ask the operator of the cluster"
-            .to_owned(),
-        false => error,
-    }
-}
-
-/// The failures, with the causes that the caller may read.
-pub(crate) fn shown_failures(caller: &Caller, all: Vec<DeliveryFailure>) -> Vec<DeliveryFailure> {
-    let shown = |DeliveryFailure { recipient, error }| DeliveryFailure {
-        error: cause(caller, &recipient, error),
-        recipient,
-    };
-    all.into_iter().map(shown).collect()
+    pub(crate) data: Vec<TestMessage>,
 }
 
 /// The channels of this node for rules and reports, without their addresses and secrets.
@@ -90,8 +50,9 @@ pub(crate) fn shown_failures(caller: &Caller, all: Vec<DeliveryFailure>) -> Vec<
 )]
 pub(crate) async fn channels(State(api): ApiState, caller: Caller) -> Json<NotificationChannels> {
     let options = api.notifications.as_ref().map(|channels| &channels.options);
-    let services = options.iter().flat_map(|options| options.services.values());
-    let services = services.filter(|_| caller.tenant.is_none());
+    let services = options
+        .iter()
+        .flat_map(|options| options.services_of(caller.scope()));
     let services = services.map(|service| ServiceChannel {
         name: service.name.clone(),
         needs_address: service.needs_address(),

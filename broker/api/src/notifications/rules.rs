@@ -4,13 +4,15 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use meridian_fleet::notifications::{AlertRule, Channel, DeliveryFailure, failures_of};
-use meridian_fleet::saved::SavedSettings;
-use meridian_gateways::http::HttpProblem;
+use meridian_fleet::notifications::{
+    AlertRule, DeliveryFailure, rule_failures, save_rule, test_rule,
+};
+use meridian_fleet::saved::{self, SavedSettings};
+use meridian_gateways::http::{HttpProblem, read_body};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{TestMessages, configured, saved, shown_failures};
+use super::{SETTINGS_BYTES_MAX, TestMessages, configured};
 use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
@@ -28,12 +30,11 @@ pub(crate) struct SavedAlertRule {
 
 type AlertRulePage = Paged<SavedAlertRule>;
 
-fn answer(api: &Api, caller: &Caller, rule: SavedSettings<AlertRule>) -> SavedAlertRule {
-    let failures = failures_of(&api.node.cluster.meta.lock(), &rule);
+fn answer(api: &Api, caller: &Caller, rule: &SavedSettings<AlertRule>) -> SavedAlertRule {
     SavedAlertRule {
-        failures: shown_failures(caller, failures),
-        id: rule.id,
-        settings: rule.settings,
+        id: rule.id().to_owned(),
+        settings: rule.settings().clone(),
+        failures: rule_failures(&api.node, caller.scope(), rule),
     }
 }
 
@@ -48,8 +49,8 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<AlertRulePage>, HttpProblem> {
-    let rules = saved::all::<AlertRule>(&api, &caller).into_iter();
-    let entries = rules.map(|rule| (rule.id.clone(), answer(&api, &caller, rule)));
+    let rules = saved::list::<AlertRule>(&api.node, caller.scope()).into_iter();
+    let entries = rules.map(|rule| (rule.id().to_owned(), answer(&api, &caller, &rule)));
     request::page(&parameters, entries.collect()).map(Json)
 }
 
@@ -70,32 +71,9 @@ pub(crate) async fn put(
     body: Body,
 ) -> Result<Json<SavedAlertRule>, HttpProblem> {
     let options = &configured(&api)?.options;
-    let mut wanted = saved::read::<AlertRule>(&api, &caller, &id, body).await?;
-    if let Some(tenant) = &wanted.tenant {
-        // First, because the other checks would tell which services exist.
-        refuse_services(&wanted.settings)?;
-        for fence in &mut wanted.settings.fences {
-            *fence = saved::fence_id(&api, tenant, fence);
-        }
-    }
-    wanted.settings.check(options).map_err(saved::invalid)?;
-    let rule = saved::put(&api, &caller, wanted).await?;
-    Ok(Json(answer(&api, &caller, rule)))
-}
-
-/// A service writes to the chats of the provider, or at its cost.
-fn refuse_services(rule: &AlertRule) -> Result<(), HttpProblem> {
-    for (field, recipients) in [
-        ("/recipients", rule.recipients.as_slice()),
-        ("/escalation/recipients", rule.further_recipients()),
-    ] {
-        let mut channels = recipients.iter().map(|recipient| recipient.channel);
-        if let Some(at) = channels.position(|channel| channel == Channel::Service) {
-            let detail = "a rule of a tenant may use only the channels mail and browser";
-            return Err(HttpProblem::invalid(format!("{field}/{at}"), detail));
-        }
-    }
-    Ok(())
+    let settings = request::object(&read_body(body, SETTINGS_BYTES_MAX).await?)?;
+    let rule = save_rule(&api.node, caller.scope(), options, &id, settings).await?;
+    Ok(Json(answer(&api, &caller, &rule)))
 }
 
 /// Remove a rule, with the alerts that wait for its next message.
@@ -109,7 +87,8 @@ pub(crate) async fn remove(
     caller: Caller,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    saved::remove::<AlertRule>(&api, &caller, &id).await
+    saved::remove::<AlertRule>(&api.node, caller.scope(), &id).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Send a test message to each recipient of a rule and of its escalation, also in quiet hours.
@@ -126,19 +105,8 @@ pub(crate) async fn test(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<TestMessages>, HttpProblem> {
-    let rule = saved::find::<AlertRule>(&api, &caller, &id)?;
+    let rule = saved::find::<AlertRule>(&api.node, caller.scope(), &id)?;
     let channels = configured(&api)?;
-    let mut recipients = rule.settings.recipients.clone();
-    for further in rule.settings.further_recipients() {
-        if !recipients.contains(further) {
-            recipients.push(further.clone());
-        }
-    }
-    let sends = recipients.iter();
-    let sends = sends.map(|recipient| channels.test(&api.node, &rule, recipient));
-    let results = futures::future::join_all(sends).await;
-    Ok(Json(TestMessages::of(
-        &caller,
-        recipients.into_iter().zip(results),
-    )))
+    let data = test_rule(&api.node, caller.scope(), &**channels, &rule).await;
+    Ok(Json(TestMessages { data }))
 }

@@ -4,11 +4,14 @@
 //! only the newest ones, so it stays small through a night or a failure of the mail server.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use meridian_shard::{MetaState, facts};
+use meridian_auth::RecordOwner;
+use meridian_cluster::table::{Records, RoomLimit, TableRecord};
+use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
+use super::failures::DeliveryFailure;
 use super::pending::{AlertPlace, AlertSummary, PendingAlert};
 use super::rule::{AlertRule, RuleRecipient};
 use crate::saved::SavedSettings;
@@ -81,44 +84,46 @@ struct SendAttempts {
 
 /// A message that is due.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct DueMessage {
-    pub(super) recipient: RuleRecipient,
-    pub(super) is_escalation: bool,
+pub struct DueMessage {
+    pub recipient: RuleRecipient,
+    pub is_escalation: bool,
     /// Number of all alerts so far, with those of this message.
-    pub(super) total: u64,
+    pub total: u64,
     /// Number of its alerts.
-    pub(super) count: u64,
+    pub count: u64,
     /// The last of them, oldest first.
     pub(super) listed: Vec<AlertSummary>,
 }
 
-/// A recipient whose last message has failed.
-#[derive(Debug, Clone, Serialize, ToSchema)]
-pub struct DeliveryFailure {
-    pub recipient: RuleRecipient,
-    /// The cause, in English.
-    pub error: String,
+impl DueMessage {
+    /// The ids of the alerts that it lists, oldest first. `count` also includes earlier ones.
+    pub fn event_ids(&self) -> impl Iterator<Item = &str> {
+        self.listed.iter().map(|alert| alert.event_id.as_str())
+    }
 }
 
-/// The recipients of a rule whose last messages have failed.
-pub fn failures_of(meta: &MetaState, rule: &SavedSettings<AlertRule>) -> Vec<DeliveryFailure> {
-    RuleBacklog::of(meta, rule).failures()
+impl TableRecord for RuleBacklog {
+    const PREFIX: &'static str = facts::RULE_BACKLOG;
+    const NOUN: &'static str = "backlog of a rule";
+    // The notifier keeps one for each rule.
+    const LIMITS: &'static [RoomLimit] = &[];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::Cluster
+    }
 }
 
 impl RuleBacklog {
-    pub(super) fn of(meta: &MetaState, rule: &SavedSettings<AlertRule>) -> Self {
-        let empty = RuleBacklog {
+    /// The stored backlog of a rule, or else an empty one.
+    pub(super) fn of(records: Records<'_>, rule: &SavedSettings<AlertRule>) -> Arc<Self> {
+        let empty = || RuleBacklog {
             id: rule.id.clone(),
             created_ms: rule.created_ms,
             ..RuleBacklog::default()
         };
-        let stored: Option<Self> = meta.facts().json(&Self::key(&rule.id));
+        let stored = records.get::<Self>(&rule.id);
         let stored = stored.filter(|stored| stored.created_ms == rule.created_ms);
-        stored.unwrap_or(empty)
-    }
-
-    pub(super) fn key(id: &str) -> String {
-        format!("{}{id}", facts::RULE_BACKLOG)
+        stored.unwrap_or_else(|| Arc::new(empty()))
     }
 
     /// Whether the alert is one for this rule that the backlog has not got.
@@ -199,7 +204,7 @@ impl RuleBacklog {
     pub(super) fn record(
         &mut self,
         message: &DueMessage,
-        result: Result<(), String>,
+        result: Result<(), impl ToString>,
         now_ms: i64,
     ) -> &'static str {
         let audience = match message.is_escalation {
@@ -223,7 +228,7 @@ impl RuleBacklog {
                 (progress.told, progress.told_ms) = (told, Some(now_ms));
                 progress.attempts = None;
             }
-            progress.error = result.err();
+            progress.error = result.err().map(|error| error.to_string());
         }
         if (audience.recipients.iter()).all(|one| one.told == audience.total) {
             audience.newest.clear();

@@ -6,40 +6,31 @@ use meridian_auth::VisibleRegions;
 use meridian_node::node::Node;
 use serde_json::{Value, json};
 
-use super::NotificationOptions;
 use super::backlog::DueMessage;
-use super::mail::{MailServer, OutgoingMail};
+use super::mail::{MailError, OutgoingMail};
 use super::message::AlertMessage;
-use super::rule::{AlertRule, Channel, RuleRecipient};
-use super::service::MessageService;
+use super::options::{MissingChannel, NotificationOptions};
+use super::rule::{AlertRule, Channel};
+use super::service::MessageServiceError;
+use super::transport::RuleTransport;
 use super::words::{MessageLanguage, Wording};
-use crate::push::{PushOptions, PushSubscription, UserBrowsers};
+use crate::push::{BrowserError, PushSubscription, UserBrowsers};
 use crate::saved::SavedSettings;
 
-const NO_PUSH: &str = "needs Web Push: an administrator sets push.key_file, on all nodes";
-
-impl NotificationOptions {
-    /// The mail server, or the reason why there is none.
-    pub fn mail(&self) -> Result<&MailServer, String> {
-        let missing = "needs a mail server: an administrator sets notifications.mail, on all nodes";
-        self.mail.as_ref().ok_or_else(|| missing.to_owned())
-    }
-
-    pub(super) fn push(&self) -> Result<&Arc<PushOptions>, String> {
-        self.push.as_ref().ok_or_else(|| NO_PUSH.to_owned())
-    }
-
-    pub(super) fn service(
-        &self,
-        recipient: &RuleRecipient,
-    ) -> Result<&Arc<MessageService>, String> {
-        let name = recipient.service.as_deref().unwrap_or_default();
-        self.services.get(name).ok_or_else(|| {
-            format!(
-                "needs the service `{name}`: an administrator adds it to notifications.services"
-            )
-        })
-    }
+/// Why a channel has not delivered a message.
+#[derive(Debug, thiserror::Error)]
+pub enum ChannelError {
+    #[error(transparent)]
+    Missing(#[from] MissingChannel),
+    #[error(transparent)]
+    Mail(#[from] MailError),
+    #[error("the service {name}: {source}")]
+    Service {
+        name: String,
+        source: MessageServiceError,
+    },
+    #[error(transparent)]
+    Browser(#[from] BrowserError),
 }
 
 /// The channels of the configuration, ready to send.
@@ -56,32 +47,24 @@ impl Channels {
         }
     }
 
-    /// Sends a message without alerts, which says that it is a test.
-    ///
-    /// # Errors
-    /// The reason why it was not delivered.
-    pub async fn test(
+    pub(crate) async fn send_mail(
         &self,
-        node: &Node,
-        rule: &SavedSettings<AlertRule>,
-        recipient: &RuleRecipient,
-    ) -> Result<(), String> {
-        let test = DueMessage {
-            recipient: recipient.clone(),
-            is_escalation: false,
-            total: 0,
-            count: 0,
-            listed: Vec::new(),
-        };
-        self.send(node, rule, &test).await
+        to: &str,
+        mail: &OutgoingMail,
+    ) -> Result<(), ChannelError> {
+        Ok(self.options.mail()?.send(to, mail).await?)
     }
+}
 
-    pub(super) async fn send(
+impl RuleTransport for Channels {
+    type Error = ChannelError;
+
+    async fn send(
         &self,
         node: &Node,
         rule: &SavedSettings<AlertRule>,
         due: &DueMessage,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChannelError> {
         let (settings, to) = (&rule.settings, &due.recipient.to);
         let message = AlertMessage {
             rule: &settings.name,
@@ -103,19 +86,25 @@ impl Channels {
                     html: None,
                     csv: None,
                 };
-                self.options.mail()?.send(to, &mail).await
+                self.send_mail(to, &mail).await
             }
             Channel::Service => {
-                let service = Arc::clone(self.options.service(&due.recipient)?);
+                let service = self.options.service(due.recipient.service.as_deref())?;
                 let text = message.text(service.text_chars_max);
-                service.send(to, &message.subject(), &text).await
+                let sent = Arc::clone(service)
+                    .send(to, &message.subject(), &text)
+                    .await;
+                sent.map_err(|source| ChannelError::Service {
+                    name: service.name.clone(),
+                    source,
+                })
             }
             Channel::Browser => {
                 let content = |browser: &PushSubscription, regions: &VisibleRegions| {
                     for_browser(settings, due, browser, regions)
                 };
-                let browsers = self.browsers.as_ref().ok_or(NO_PUSH)?;
-                browsers.send(node, (to, rule.tenant()), content).await
+                let browsers = self.browsers.as_ref().ok_or(MissingChannel::Push)?;
+                Ok(browsers.send(node, to, rule.tenant(), content).await?)
             }
         }
     }

@@ -1,15 +1,19 @@
 //! Sends mail through the SMTP server of the configuration.
 
 use std::fmt::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lettre::address::AddressError;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Attachment, Mailbox, MultiPart, SinglePart};
+use lettre::transport::smtp;
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
+use meridian_base::runtime;
 use ring::digest;
 use tokio::sync::Semaphore;
 
@@ -28,6 +32,16 @@ pub enum MailSecurity {
     /// TLS from the first byte (RFC 8314).
     Tls,
     None,
+}
+
+/// How the node reaches the mail server.
+#[derive(Debug)]
+pub struct MailConnection {
+    pub host: String,
+    pub port: u16,
+    pub security: MailSecurity,
+    /// A PEM file of the authorities to trust instead of the system's.
+    pub ca: Option<PathBuf>,
 }
 
 /// The user at the mail server.
@@ -59,42 +73,93 @@ pub struct OutgoingMail {
     pub csv: Option<(String, Vec<u8>)>,
 }
 
-/// Checks the address of a recipient.
-pub(super) fn check_address(address: &str) -> Result<(), String> {
-    read_address(address).map(drop)
+/// Why the server has not accepted a mail.
+#[derive(Debug, thiserror::Error)]
+pub enum MailError {
+    #[error("must be a mail address, such as dispatch@example.com")]
+    Address(#[from] AddressError),
+    #[error(transparent)]
+    Content(#[from] lettre::error::Error),
+    #[error(transparent)]
+    Password(#[from] MailPasswordError),
+    #[error("too many mails wait for {host}")]
+    Busy { host: String },
+    #[error("the mail server {host}: {source}")]
+    Server { host: String, source: smtp::Error },
+    #[error("the mail server {host}: no answer within {limit:?}")]
+    Silent { host: String, limit: Duration },
 }
 
-fn read_address(address: &str) -> Result<Address, String> {
-    let wrong = |_| "must be a mail address, such as dispatch@example.com".to_owned();
-    address.parse().map_err(wrong)
+/// Why a file gives no password.
+#[derive(Debug, thiserror::Error)]
+pub enum MailPasswordError {
+    #[error("{file}: {source}")]
+    Unreadable { file: PathBuf, source: io::Error },
+    #[error("{file} is empty")]
+    Empty { file: PathBuf },
+}
+
+/// A mistake in `[notifications.mail]`.
+#[derive(Debug, thiserror::Error)]
+pub enum MailSetupError {
+    #[error("is no mail address: write \"Fleet <fleet@example.com>\"")]
+    Sender(#[source] AddressError),
+    #[error("{file}: {source}")]
+    UnreadableCa { file: PathBuf, source: io::Error },
+    #[error("{file}: the file has no certificate in PEM format")]
+    EmptyCa { file: PathBuf },
+    #[error("{file}: {source}")]
+    InvalidCa { file: PathBuf, source: smtp::Error },
+    #[error(transparent)]
+    Tls(smtp::Error),
+}
+
+impl MailSetupError {
+    /// The wrong key of the section.
+    pub fn key(&self) -> &'static str {
+        match self {
+            Self::Sender(_) => "from",
+            Self::UnreadableCa { .. }
+            | Self::EmptyCa { .. }
+            | Self::InvalidCa { .. }
+            | Self::Tls(_) => "ca",
+        }
+    }
+}
+
+/// Reads the address of a recipient.
+pub(super) fn read_address(address: &str) -> Result<Address, MailError> {
+    Ok(address.parse()?)
 }
 
 /// Reads a password, without the line break at its end.
-pub fn read_password(file: &Path) -> Result<String, String> {
+pub fn read_password(file: &Path) -> Result<String, MailPasswordError> {
     let text = std::fs::read_to_string(file);
-    let text = text.map_err(|error| format!("{}: {error}", file.display()))?;
+    let text = text.map_err(|source| MailPasswordError::Unreadable {
+        file: file.into(),
+        source,
+    })?;
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(format!("{} is empty", file.display())),
+        "" => Err(MailPasswordError::Empty { file: file.into() }),
         password => Ok(password.to_owned()),
     }
 }
 
 impl MailServer {
-    /// `ca` is a PEM file of the authorities to trust instead of the system's.
-    ///
-    /// # Errors
-    /// The wrong key of the section, and its mistake.
+    /// Checks the settings, and opens no connection.
     pub fn new(
-        (host, port): (String, u16),
-        (security, ca): (MailSecurity, Option<&Path>),
+        connection: MailConnection,
         from: &str,
         login: Option<MailLogin>,
-    ) -> Result<Self, (&'static str, String)> {
-        let from = from.parse().map_err(|_| {
-            let detail = "is no mail address: write \"Fleet <fleet@example.com>\"";
-            ("from", detail.to_owned())
-        })?;
-        let parameters = || tls_parameters(&host, ca).map_err(|detail| ("ca", detail));
+    ) -> Result<Self, MailSetupError> {
+        let MailConnection {
+            host,
+            port,
+            security,
+            ca,
+        } = connection;
+        let from = from.parse().map_err(MailSetupError::Sender)?;
+        let parameters = || tls_parameters(&host, ca.as_deref());
         Ok(MailServer {
             tls: match security {
                 MailSecurity::StartTls => Tls::Required(parameters()?),
@@ -110,10 +175,7 @@ impl MailServer {
     }
 
     /// Returns when the server has accepted the mail.
-    ///
-    /// # Errors
-    /// The reason why it has not.
-    pub async fn send(&self, to: &str, mail: &OutgoingMail) -> Result<(), String> {
+    pub(super) async fn send(&self, to: &str, mail: &OutgoingMail) -> Result<(), MailError> {
         let message = self.message(to, mail)?;
         let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host)
             .port(self.port)
@@ -126,17 +188,19 @@ impl MailServer {
         let transport = transport.build::<Tokio1Executor>();
         let megabytes = mail.csv.as_ref().map_or(0, |(_, csv)| csv.len() >> 20);
         let limit = SEND_TIMEOUT * (1 + megabytes as u32);
-        let turn = tokio::time::timeout(TURN_TIMEOUT, self.connections.acquire()).await;
-        let _connection = turn.map_err(|_| format!("too many mails wait for {}", self.host))?;
-        let error = match tokio::time::timeout(limit, transport.send(message)).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {limit:?}"),
+        let turn = runtime::timeout(TURN_TIMEOUT, self.connections.acquire()).await;
+        let host = self.host.clone();
+        let Ok(_connection) = turn else {
+            return Err(MailError::Busy { host });
         };
-        Err(format!("the mail server {}: {error}", self.host))
+        match runtime::timeout(limit, transport.send(message)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(source)) => Err(MailError::Server { host, source }),
+            Err(_) => Err(MailError::Silent { host, limit }),
+        }
     }
 
-    fn message(&self, to: &str, mail: &OutgoingMail) -> Result<Message, String> {
+    fn message(&self, to: &str, mail: &OutgoingMail) -> Result<Message, MailError> {
         let identity = mail.identity.as_ref();
         let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
         let builder = Message::builder()
@@ -148,7 +212,7 @@ impl MailServer {
             .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()));
         let text = SinglePart::plain(mail.text.clone());
         let Some(html) = &mail.html else {
-            return builder.singlepart(text).map_err(|error| error.to_string());
+            return builder.singlepart(text).map_err(MailError::Content);
         };
         let both = MultiPart::alternative().singlepart(text);
         let mut parts =
@@ -157,7 +221,7 @@ impl MailServer {
             let kind = ContentType::parse("text/csv; charset=utf-8").expect("it is a media type");
             parts = parts.singlepart(Attachment::new(name.clone()).body(content.clone(), kind));
         }
-        builder.multipart(parts).map_err(|error| error.to_string())
+        builder.multipart(parts).map_err(MailError::Content)
     }
 
     fn message_id(&self, identity: Option<&String>, to: &str) -> String {
@@ -172,19 +236,24 @@ impl MailServer {
     }
 }
 
-fn tls_parameters(host: &str, ca: Option<&Path>) -> Result<TlsParameters, String> {
+fn tls_parameters(host: &str, ca: Option<&Path>) -> Result<TlsParameters, MailSetupError> {
     let mut builder = TlsParameters::builder(host.to_owned());
     if let Some(file) = ca {
-        let wrong = |error: &dyn fmt::Display| format!("{}: {error}", file.display());
-        let pem = std::fs::read_to_string(file).map_err(|error| wrong(&error))?;
+        let pem = std::fs::read_to_string(file);
+        let pem = pem.map_err(|source| MailSetupError::UnreadableCa {
+            file: file.into(),
+            source,
+        })?;
+        let file = file.to_owned();
         if !pem.contains("BEGIN CERTIFICATE") {
-            return Err(wrong(&"the file has no certificate in PEM format"));
+            return Err(MailSetupError::EmptyCa { file });
         }
-        let roots = Certificate::from_pem(pem.as_bytes()).map_err(|error| wrong(&error))?;
+        let roots = Certificate::from_pem(pem.as_bytes());
+        let roots = roots.map_err(|source| MailSetupError::InvalidCa { file, source })?;
         builder = builder.certificate_store(CertificateStore::None);
         builder = builder.add_root_certificate(roots);
     }
-    builder.build_rustls().map_err(|error| error.to_string())
+    builder.build_rustls().map_err(MailSetupError::Tls)
 }
 
 impl fmt::Debug for MailServer {

@@ -7,50 +7,42 @@
 
 mod backlog;
 mod channels;
+mod failures;
 mod mail;
 mod message;
-mod mistake;
 mod notifier;
+mod operations;
+mod options;
 mod pending;
 mod quiet;
 mod rule;
 mod service;
 mod sink;
 mod template;
+mod transport;
 mod vehicles;
 mod words;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
+pub use backlog::DueMessage;
 pub(crate) use backlog::retry_delay_ms;
-pub use backlog::{DeliveryFailure, failures_of};
-pub use channels::Channels;
 pub(crate) use channels::count;
-pub use mail::{MailLogin, MailSecurity, MailServer, OutgoingMail, read_password};
-pub use mistake::RuleMistake;
+pub use channels::{ChannelError, Channels};
+pub(crate) use failures::FailureReports;
+pub use failures::{DeliveryFailure, TestMessage};
+pub use mail::{
+    MailConnection, MailError, MailLogin, MailPasswordError, MailSecurity, MailServer,
+    MailSetupError, OutgoingMail, read_password,
+};
 pub use notifier::start;
-pub(crate) use notifier::{FailureReports, store_as_leader};
+pub use operations::{rule_failures, save_rule, test_rule};
+pub use options::{MissingChannel, NotificationOptions};
 pub(crate) use quiet::{read_time, read_zone};
 pub use rule::{AlertRule, Channel, RuleRecipient};
 pub(crate) use rule::{check_name, check_recipients};
-pub use service::MessageService;
+pub use service::{MessageService, MessageServiceError};
 pub use sink::NotificationSink;
-pub use template::{BodyFormat, BodyTemplate};
+pub use template::{BodyFormat, BodyTemplate, BodyTemplateError};
+pub use transport::RuleTransport;
 pub(crate) use vehicles::known_vehicle;
 pub use vehicles::{KnownVehicle, VehicleChoice};
 pub use words::{MessageLanguage, Wording};
-
-use crate::push::PushOptions;
-
-/// The settings of `[notifications]`.
-#[derive(Debug, Default)]
-pub struct NotificationOptions {
-    /// The address at which recipients open the dashboard, without a slash at its end.
-    pub dashboard_url: Option<String>,
-    pub mail: Option<MailServer>,
-    /// Services for SMS and chat, by name.
-    pub services: BTreeMap<String, Arc<MessageService>>,
-    /// The settings of `[push]`.
-    pub push: Option<Arc<PushOptions>>,
-}

@@ -1,10 +1,12 @@
 //! Alerts on their way from the leader of their shard to the notifier.
 //!
-//! `sink ─► **pending alerts** ─► backlog`. Each batch is a fact that never changes. The notifier
+//! `sink ─► **pending alerts** ─► backlog`. Each batch is a record that never changes. The notifier
 //! deletes it when the backlogs of its rules have it.
 
+use meridian_auth::RecordOwner;
+use meridian_cluster::table::{RoomLimit, TableRecord, key_of};
 use meridian_proto::v1::Alert;
-use meridian_shard::{MetaState, facts};
+use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 
 use super::vehicles::KnownVehicle;
@@ -70,19 +72,36 @@ pub(super) struct PendingAlert {
 /// The selected alerts of one batch of the sink, in the order of their logs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PendingBatch {
-    pub(super) key: String,
+    /// The prefix of its kind, and then the id of the record.
+    key: String,
     pub(super) alerts: Vec<PendingAlert>,
+}
+
+impl TableRecord for PendingBatch {
+    const PREFIX: &'static str = facts::PENDING_ALERTS;
+    const NOUN: &'static str = "pending alerts";
+    // The sink limits the size of all batches.
+    const LIMITS: &'static [RoomLimit] = &[];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::Cluster
+    }
 }
 
 impl PendingBatch {
     /// `None` without alerts. A repeated batch gets the same key.
     pub(super) fn new(alerts: Vec<PendingAlert>) -> Option<Self> {
         let [first, last] = [alerts.first()?, alerts.last()?].map(|one| &one.summary.event_id);
-        let key = format!("{}{first} {last} {}", facts::PENDING_ALERTS, alerts.len());
+        let key = key_of::<Self>(&format!("{first} {last} {}", alerts.len()));
         Some(PendingBatch { key, alerts })
     }
 
-    pub(super) fn all(meta: &MetaState) -> Vec<Self> {
-        meta.facts().json_below(facts::PENDING_ALERTS)
+    pub(super) fn id(&self) -> &str {
+        self.key.strip_prefix(Self::PREFIX).unwrap_or(&self.key)
+    }
+
+    /// The size of its record.
+    pub(super) fn bytes(&self) -> usize {
+        serde_json::to_vec(self).expect("a batch has no maps").len()
     }
 }

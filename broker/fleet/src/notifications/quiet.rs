@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::mistake::RuleMistake;
+use crate::saved::RuleMistake;
 
 /// Alerts of these times wait, and are sent as one message afterwards.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]

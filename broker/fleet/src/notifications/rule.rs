@@ -7,14 +7,13 @@ use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::NotificationOptions;
-use super::mail::check_address;
-use super::mistake::RuleMistake;
+use super::mail::{MailError, read_address};
+use super::options::{MissingChannel, NotificationOptions};
 use super::quiet::{QuietHours, read_zone};
 use super::vehicles::{KnownVehicle, VehicleChoice, is_allowed};
 use super::words::MessageLanguage;
 use crate::push::Units;
-use crate::saved::SavedKind;
+use crate::saved::{RuleMistake, SavedKind};
 
 const RECIPIENTS_MAX: usize = 20;
 const NAME_CHARS_MAX: usize = 100;
@@ -120,7 +119,7 @@ impl SavedKind for AlertRule {
 
 impl AlertRule {
     /// Checks the rule, also against the channels of the configuration.
-    pub fn check(&self, options: &NotificationOptions) -> Result<(), RuleMistake> {
+    pub(super) fn check(&self, options: &NotificationOptions) -> Result<(), RuleMistake> {
         check_name(&self.name)?;
         let known = AlertKind::ALL.map(AlertKind::as_str);
         let is_unknown = |kind: &String| !known.contains(&kind.as_str());
@@ -151,7 +150,7 @@ impl AlertRule {
     }
 
     /// The recipients of the escalation; none without one.
-    pub fn further_recipients(&self) -> &[RuleRecipient] {
+    pub(super) fn further_recipients(&self) -> &[RuleRecipient] {
         self.escalation.as_ref().map_or(&[], |of| &of.recipients)
     }
 
@@ -180,25 +179,44 @@ impl RuleRecipient {
         }
     }
 
-    /// Why the node cannot send to it.
-    fn check(&self, options: &NotificationOptions) -> Result<(), String> {
+    fn check(&self, options: &NotificationOptions) -> Result<(), RecipientMistake> {
         if self.to.len() > ADDRESS_BYTES_MAX || self.to.contains(char::is_control) {
-            return Err(format!(
-                "must be one line of at most {ADDRESS_BYTES_MAX} bytes"
-            ));
+            return Err(RecipientMistake::NotOneLine);
         }
         match self.channel {
             Channel::Mail | Channel::Browser if self.service.is_some() => {
-                Err("may name a service only with the channel `service`".to_owned())
+                Err(RecipientMistake::NeedlessService)
             }
-            Channel::Mail => options.mail().and(check_address(&self.to)),
-            Channel::Browser => options.push().map(drop),
-            Channel::Service => match options.service(self)?.needs_address() {
-                true if self.to.is_empty() => Err("needs an address for this service".to_owned()),
+            Channel::Mail => {
+                options.mail()?;
+                read_address(&self.to)?;
+                Ok(())
+            }
+            Channel::Browser if options.push.is_none() => Err(MissingChannel::Push.into()),
+            Channel::Browser => Ok(()),
+            Channel::Service => match options.service(self.service.as_deref())?.needs_address() {
+                true if self.to.is_empty() => Err(RecipientMistake::NoAddress),
                 _ => Ok(()),
             },
         }
     }
+}
+
+/// Why the node cannot send to a recipient.
+#[derive(Debug, thiserror::Error)]
+enum RecipientMistake {
+    #[error("must be one line of at most {ADDRESS_BYTES_MAX} bytes")]
+    NotOneLine,
+    #[error("may name a service only with the channel `service`")]
+    NeedlessService,
+    #[error("needs an address for this service")]
+    NoAddress,
+    #[error("is in the list twice")]
+    Repeated,
+    #[error(transparent)]
+    Channel(#[from] MissingChannel),
+    #[error(transparent)]
+    Mail(#[from] MailError),
 }
 
 /// Checks the field `name`.
@@ -223,10 +241,10 @@ pub(crate) fn check_recipients(
     }
     for (at, recipient) in recipients.iter().enumerate() {
         let checked = match recipients[..at].contains(recipient) {
-            true => Err("is in the list twice".to_owned()),
+            true => Err(RecipientMistake::Repeated),
             false => recipient.check(options),
         };
-        checked.map_err(|detail| RuleMistake::new(format!("{field}/{at}"), detail))?;
+        checked.map_err(|error| RuleMistake::new(format!("{field}/{at}"), error.to_string()))?;
     }
     Ok(())
 }

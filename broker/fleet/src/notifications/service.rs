@@ -6,7 +6,7 @@ use std::time::Duration;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
 use meridian_sinks::http::{HttpTarget, reason};
-use ureq::http::header;
+use ureq::http::{StatusCode, header};
 
 use super::template::BodyTemplate;
 
@@ -29,6 +29,21 @@ pub struct MessageService {
     pub text_chars_max: usize,
 }
 
+/// Why a service has not accepted a message.
+#[derive(Debug, thiserror::Error)]
+pub enum MessageServiceError {
+    /// The HTTP client could not be made.
+    #[error("{reason}")]
+    Client { reason: String },
+    #[error(transparent)]
+    Request(#[from] ureq::Error),
+    #[error(transparent)]
+    Interrupted(#[from] tokio::task::JoinError),
+    /// `text` is the body of the answer, without secrets.
+    #[error("answered {status}{}", reason(.text))]
+    Refused { status: StatusCode, text: String },
+}
+
 impl MessageService {
     /// Whether a recipient must have an address, such as a phone number.
     pub fn needs_address(&self) -> bool {
@@ -40,25 +55,24 @@ impl MessageService {
         to: &str,
         subject: &str,
         text: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), MessageServiceError> {
         let (subject, text) = (without_markup(subject), without_markup(text));
-        let (name, body) = (
-            self.name.clone(),
-            self.body.expose().fill(to, &subject, &text),
-        );
-        let posted = tokio::task::spawn_blocking(move || self.post(&body)).await;
-        let posted = posted.unwrap_or_else(|error| Err(error.to_string()));
-        posted.map_err(|error| format!("the service {name}: {error}"))
+        let body = self.body.expose().fill(to, &subject, &text);
+        tokio::task::spawn_blocking(move || self.post(&body)).await?
     }
 
-    fn post(&self, body: &str) -> Result<(), String> {
+    fn post(&self, body: &str) -> Result<(), MessageServiceError> {
         let target = self.target.expose();
-        let mut request = target.agent(SEND_TIMEOUT, 0)?.post(target.url());
+        let agent = target.agent(SEND_TIMEOUT, 0);
+        let agent = agent.map_err(|error| MessageServiceError::Client {
+            reason: error.to_string(),
+        })?;
+        let mut request = agent.post(target.url());
         request = request.header(header::CONTENT_TYPE, self.body.expose().content_type());
         for (name, value) in &self.headers {
             request = request.header(name, value.expose());
         }
-        let mut response = request.send(body).map_err(|error| error.to_string())?;
+        let mut response = request.send(body)?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
@@ -66,7 +80,7 @@ impl MessageService {
         // The status counts, also if the text cannot be read.
         let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
         let text = self.without_secrets(&text.read_to_string().unwrap_or_default());
-        Err(format!("answered {status}{}", reason(&text)))
+        Err(MessageServiceError::Refused { status, text })
     }
 
     /// Users read the answer, and servers repeat parts of a request in their errors.

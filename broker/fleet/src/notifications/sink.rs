@@ -3,22 +3,22 @@
 //! `event log ─► **sink** ─► pending alerts`. Its cursors move only after that.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
 use meridian_node::node::Node;
-use meridian_shard::facts;
 use meridian_sinks::{
     Confirmed, CursorStore, Cursors, DestinationScope, Event, EventRecord, Sink, SinkError,
 };
-use tokio::time::Instant;
 
 use super::pending::{AlertPlace, AlertSummary, PendingAlert, PendingBatch};
 use super::rule::AlertRule;
 use super::vehicles::known_vehicle;
 use crate::alert_log;
 use crate::places::PlaceFences;
-use crate::saved::SavedSettings;
+use crate::saved::{self, SavedSettings};
 
 /// Shortest time between two batches of this node in the meta group.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,13 +40,13 @@ impl NotificationSink {
         NotificationSink {
             node,
             cursors,
-            not_before: Instant::now(),
+            not_before: runtime::now(),
         }
     }
 
     fn select(&self, batch: &[EventRecord]) -> Vec<PendingAlert> {
         let meta = &self.node.cluster.meta;
-        let rules = SavedSettings::<AlertRule>::all(&meta.lock()).into_iter();
+        let rules = saved::list::<AlertRule>(&self.node, Scope::cluster()).into_iter();
         let accounts = self.node.broker.auth.cluster();
         let mut rules: Vec<_> = rules.filter_map(|rule| rule.in_force(accounts)).collect();
         rules.retain(|rule| rule.settings.enabled);
@@ -62,7 +62,7 @@ impl NotificationSink {
             let age = alert_log::age(&self.node, record)?;
             let raised_ms = wall_ms() - i64::try_from(age.as_millis()).ok()?;
             let vehicle = known_vehicle(&meta.lock(), &alert.region, &alert.device);
-            let selects = |rule: &&SavedSettings<AlertRule>| {
+            let selects = |rule: &&Arc<SavedSettings<AlertRule>>| {
                 raised_ms >= rule.created_ms - CLOCKS_DIFFER_MS_MAX
                     && rule.settings.selects(alert, &vehicle)
             };
@@ -82,13 +82,9 @@ impl NotificationSink {
     }
 
     async fn store(&mut self, batch: &PendingBatch) -> Result<(), SinkError> {
-        tokio::time::sleep_until(self.not_before).await;
-        let meta = &self.node.cluster.meta;
-        let bytes: usize = {
-            let state = meta.lock();
-            let pending = state.facts().below(facts::PENDING_ALERTS);
-            pending.map(<[u8]>::len).sum()
-        };
+        runtime::sleep_until(self.not_before).await;
+        let table = self.node.table::<PendingBatch>(Scope::cluster());
+        let bytes: usize = table.list().iter().map(|pending| pending.bytes()).sum();
         if bytes > PENDING_BYTES_MAX {
             return Err(SinkError::Retry(
                 "the leader of the group meta does not send the notifications: give all nodes the \
@@ -96,11 +92,11 @@ impl NotificationSink {
                     .to_owned(),
             ));
         }
-        let stored = meta.change(facts::put_json(&batch.key, batch)).await;
-        self.not_before = Instant::now() + STORE_INTERVAL;
-        stored.map(drop).map_err(|error| {
-            SinkError::Retry(format!("the cluster could not store the alerts: {error}"))
-        })
+        let stored = table.put(batch.id(), |_| batch.clone()).await;
+        self.not_before = runtime::now() + STORE_INTERVAL;
+        stored
+            .map(drop)
+            .map_err(|error| SinkError::Retry(error.to_string()))
     }
 }
 
@@ -126,7 +122,7 @@ impl Sink for NotificationSink {
 
     /// Sends no message: each rule has a test of its own.
     async fn test(&self) -> Result<String, SinkError> {
-        let rules = SavedSettings::<AlertRule>::all(&self.node.cluster.meta.lock()).len();
+        let rules = saved::list::<AlertRule>(&self.node, Scope::cluster()).len();
         Ok(format!("rules: {rules}; this test sends nothing"))
     }
 }

@@ -19,17 +19,28 @@ pub struct BodyTemplate {
     end: String,
 }
 
+/// The mistake in a body. No text quotes the body, which may contain a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum BodyTemplateError {
+    #[error("has an unknown placeholder: write {{{{to}}}}, {{{{subject}}}} or {{{{text}}}}")]
+    UnknownPlaceholder,
+    #[error("has no message: add {{{{text}}}} or {{{{subject}}}}")]
+    NoMessage,
+    #[error(
+        "is no JSON: put each placeholder inside a string, as in {{\"text\": \"{{{{text}}}}\"}}, \
+         or set format = \"form\""
+    )]
+    NoJson,
+}
+
 impl BodyTemplate {
     /// Reads a body with `{{to}}`, `{{subject}}` and `{{text}}`.
-    ///
-    /// # Errors
-    /// The mistake, without a quotation of the body.
-    pub fn new(format: BodyFormat, body: &str) -> Result<Self, String> {
+    pub fn new(format: BodyFormat, body: &str) -> Result<Self, BodyTemplateError> {
         let (mut parts, mut rest) = (Vec::new(), body);
         while let Some((before, after)) = rest.split_once("{{") {
             let (name, after) = after.split_once("}}").unwrap_or_default();
             let place = PLACEHOLDERS.iter().position(|known| *known == name);
-            let unknown = "has an unknown placeholder: write {{to}}, {{subject}} or {{text}}";
+            let unknown = BodyTemplateError::UnknownPlaceholder;
             parts.push((before.to_owned(), place.ok_or(unknown)?));
             rest = after;
         }
@@ -39,13 +50,11 @@ impl BodyTemplate {
             end: rest.to_owned(),
         };
         if !template.has("subject") && !template.has("text") {
-            return Err("has no message: add {{text}} or {{subject}}".to_owned());
+            return Err(BodyTemplateError::NoMessage);
         }
         let sample = template.fill("x", "x", "x");
         if format == BodyFormat::Json && serde_json::from_str::<Value>(&sample).is_err() {
-            let detail = "is no JSON: put each placeholder inside a string, as in \
-                {\"text\": \"{{text}}\"}, or set format = \"form\"";
-            return Err(detail.to_owned());
+            return Err(BodyTemplateError::NoJson);
         }
         Ok(template)
     }
@@ -105,11 +114,11 @@ mod tests {
         for (body, reason) in [
             (r#"{"text":"{{body}}"}"#, "unknown placeholder"),
             (r#"{"text":"{{text"}"#, "unknown placeholder"),
-            (r#"{"to":"{{to}}"}"#, "no message"),
+            (r#"{"to":"{{to}}"}"#, "no message: add {{text}} or"),
             (r#"{"text":{{text}}}"#, "no JSON"),
         ] {
             let error = BodyTemplate::new(BodyFormat::Json, body).err().unwrap();
-            assert!(error.contains(reason), "{body}: {error}");
+            assert!(error.to_string().contains(reason), "{body}: {error}");
         }
     }
 }

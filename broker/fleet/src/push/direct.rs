@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
+use meridian_cluster::table::TableError;
 use meridian_node::node::Node;
 use serde_json::Value;
 
@@ -14,6 +15,21 @@ use super::subscription::{PushSubscription, remove, subscriptions};
 
 /// How long a push service keeps a message for a browser that is not connected.
 const MESSAGE_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Why a message has reached no browser of a user.
+#[derive(Debug, thiserror::Error)]
+pub enum BrowserError {
+    #[error("the user has switched on notifications in no browser")]
+    NoBrowser,
+    /// The push service was not reached, or has refused the message.
+    #[error("{reason}")]
+    NotAccepted { reason: String },
+    #[error("the browser has unsubscribed")]
+    Unsubscribed,
+    /// The browser has unsubscribed, and its subscription is still stored.
+    #[error(transparent)]
+    NotRemoved(#[from] TableError),
+}
 
 /// See the module.
 pub(crate) struct UserBrowsers(Arc<Services>);
@@ -32,10 +48,11 @@ impl UserBrowsers {
     pub(crate) async fn send(
         &self,
         node: &Node,
-        (user, tenant): (&str, Option<&str>),
+        user: &str,
+        tenant: Option<&str>,
         content: impl Fn(&PushSubscription, &VisibleRegions) -> Option<Value>,
-    ) -> Result<(), String> {
-        let mut browsers = subscriptions(&node.cluster.meta.lock());
+    ) -> Result<(), BrowserError> {
+        let mut browsers = subscriptions(node);
         browsers.retain(|browser| browser.user.as_deref().unwrap_or_default() == user);
         if let Some(name) = tenant {
             let accounts = node.broker.auth.cluster();
@@ -52,11 +69,11 @@ impl UserBrowsers {
             };
             sends.push(self.send_to(node, browser, content.to_string()));
         }
-        let is_subscribed = |browser: &PushSubscription| {
+        let is_subscribed = |browser: &Arc<PushSubscription>| {
             browser.current_regions(&node.broker.auth, now_s).is_some()
         };
         if !browsers.iter().any(is_subscribed) {
-            return Err("the user has switched on notifications in no browser".to_owned());
+            return Err(BrowserError::NoBrowser);
         }
         let results = futures::future::join_all(sends).await;
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
@@ -67,14 +84,15 @@ impl UserBrowsers {
         node: &Node,
         browser: &PushSubscription,
         text: String,
-    ) -> Result<(), String> {
+    ) -> Result<(), BrowserError> {
         match self.0.send(browser, &text, MESSAGE_LIFETIME).await {
             PushResponse::Sent => Ok(()),
-            PushResponse::Later(reason, _) | PushResponse::Refused(reason) => Err(reason),
+            PushResponse::Later(reason, _) | PushResponse::Refused(reason) => {
+                Err(BrowserError::NotAccepted { reason })
+            }
             PushResponse::Gone => {
-                let removed = remove(&node.cluster.meta, browser).await;
-                removed.map_err(|error| error.to_string())?;
-                Err("the browser has unsubscribed".to_owned())
+                remove(node, browser).await?;
+                Err(BrowserError::Unsubscribed)
             }
         }
     }

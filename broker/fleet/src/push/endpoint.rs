@@ -38,16 +38,25 @@ impl PushHost {
     }
 }
 
-impl FromStr for PushHost {
-    type Err = String;
+/// A text that is no [`PushHost`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "`{text}` is not a host: write push.example.com, or *.push.example.com for all hosts below it"
+)]
+pub struct PushHostError {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for PushHost {
+    type Err = PushHostError;
+
+    fn from_str(text: &str) -> Result<Self, PushHostError> {
         let name = text.strip_prefix("*.").unwrap_or(text);
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-.:[]".contains(c);
         if name.is_empty() || !name.chars().all(is_plain) {
-            return Err(format!(
-                "`{text}` is not a host: write push.example.com, or *.push.example.com for all hosts below it"
-            ));
+            return Err(PushHostError {
+                text: text.to_owned(),
+            });
         }
         Ok(PushHost {
             text: text.to_ascii_lowercase(),
@@ -62,30 +71,42 @@ impl fmt::Display for PushHost {
 }
 
 /// The address of a browser at its push service.
-pub struct Endpoint {
+pub(super) struct Endpoint {
     pub(super) target: HttpTarget,
     /// Place of the service in the list of hosts.
     pub(super) service: usize,
 }
 
+/// Why the node sends nothing to an address.
+#[derive(Debug, thiserror::Error)]
+pub enum PushEndpointError {
+    #[error("is longer than {BYTES_MAX} bytes")]
+    TooLong,
+    /// The HTTP client refuses the address.
+    #[error("{reason}")]
+    Url { reason: String },
+    #[error(
+        "belongs to no push service that the node may use: {}; an administrator adds others to \
+         push.hosts",
+        .hosts.join(", ")
+    )]
+    UnknownService { hosts: Vec<String> },
+}
+
 impl Endpoint {
     /// Reads an address, which must be on one of `hosts`. Only on this machine it may be without
     /// encryption.
-    ///
-    /// # Errors
-    /// Why the node sends nothing there.
-    pub fn read(url: &str, hosts: &[PushHost]) -> Result<Self, String> {
+    pub(super) fn read(url: &str, hosts: &[PushHost]) -> Result<Self, PushEndpointError> {
         if url.len() > BYTES_MAX {
-            return Err(format!("is longer than {BYTES_MAX} bytes"));
+            return Err(PushEndpointError::TooLong);
         }
-        let target = HttpTarget::new(url, None)?.with_cleartext_on_loopback()?;
+        let target = HttpTarget::new(url, None).and_then(HttpTarget::with_cleartext_on_loopback);
+        let target = target.map_err(|error| PushEndpointError::Url {
+            reason: error.to_string(),
+        })?;
         let service = hosts.iter().position(|host| host.has(target.url()));
-        let service = service.ok_or_else(|| {
-            let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
-            format!(
-                "belongs to no push service that the node may use: {}; an administrator adds others to push.hosts",
-                hosts.join(", ")
-            )
+        let service = service.ok_or_else(|| PushEndpointError::UnknownService {
+            hosts: hosts.iter().map(ToString::to_string).collect(),
         })?;
         Ok(Endpoint { target, service })
     }
@@ -110,7 +131,7 @@ mod tests {
             ("https://wns2-by3p.notify.windows.com/w/?token=a", 3),
         ] {
             let read = Endpoint::read(url, &usual).map(|endpoint| endpoint.service);
-            assert_eq!(read, Ok(service), "{url}");
+            assert_eq!(read.ok(), Some(service), "{url}");
         }
         let long = format!("https://fcm.googleapis.com/{}", "a".repeat(BYTES_MAX));
         for url in [
@@ -131,7 +152,7 @@ mod tests {
         let foreign = Endpoint::read("https://evil.example/a", &usual)
             .err()
             .unwrap();
-        assert!(foreign.contains("push.hosts"), "{foreign}");
+        assert!(foreign.to_string().contains("push.hosts"), "{foreign}");
     }
 
     #[test]

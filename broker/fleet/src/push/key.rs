@@ -4,7 +4,7 @@
 //! key every browser has to subscribe again.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -30,6 +30,22 @@ pub struct PushKey {
     public: String,
 }
 
+/// Why a file gives no key.
+#[derive(Debug, thiserror::Error)]
+pub enum PushKeyError {
+    #[error("{file}: {source}")]
+    Unreadable {
+        file: PathBuf,
+        source: std::io::Error,
+    },
+    #[error(
+        "{file} has no key of {} hexadecimal digits: create one with \
+         `openssl rand -hex {KEY_BYTES}`",
+        2 * KEY_BYTES
+    )]
+    NoKey { file: PathBuf },
+}
+
 impl fmt::Debug for PushKey {
     /// Omits the private key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -44,17 +60,14 @@ impl PushKey {
     ///
     /// # Errors
     /// The file cannot be read, or has no key.
-    pub fn load(file: &Path) -> Result<Self, String> {
+    pub fn load(file: &Path) -> Result<Self, PushKeyError> {
         let text = std::fs::read_to_string(file);
-        let text = text.map_err(|error| format!("{}: {error}", file.display()))?;
+        let text = text.map_err(|source| PushKeyError::Unreadable {
+            file: file.into(),
+            source,
+        })?;
         let key = read_key(text.trim()).and_then(|private| Self::new(&private));
-        key.ok_or_else(|| {
-            format!(
-                "{} has no key of {} hexadecimal digits: create one with `openssl rand -hex {KEY_BYTES}`",
-                file.display(),
-                2 * KEY_BYTES
-            )
-        })
+        key.ok_or_else(|| PushKeyError::NoKey { file: file.into() })
     }
 
     /// Returns `None` if the number is no private key, which is the case for one of four billion.
@@ -132,7 +145,7 @@ mod tests {
             "BP4z9KsN6nGRTbVYI_c7VJSPQTBtkgcy27mlmlMoZIIgDll6e3vCYLocInmYWAmS6TlzAC8wEqKK6PBru3jl7A8"
         );
         for wrong in ["", "0a", &"0".repeat(64), &"f".repeat(64)] {
-            let reason = load(wrong).unwrap_err();
+            let reason = load(wrong).unwrap_err().to_string();
             assert!(reason.contains("openssl rand -hex 32"), "{reason}");
         }
     }

@@ -69,7 +69,7 @@ pub(super) struct BrowserFilter {
 }
 
 impl BrowserFilter {
-    pub(super) fn new(subscription: PushSubscription) -> Self {
+    pub(super) fn new(subscription: Arc<PushSubscription>) -> Self {
         let devices = subscription.devices.iter();
         let filter = Filter {
             events: subscription.types.clone(),
@@ -78,7 +78,7 @@ impl BrowserFilter {
             ..Filter::default()
         };
         BrowserFilter {
-            subscription: Arc::new(subscription),
+            subscription,
             filter,
         }
     }
@@ -180,7 +180,7 @@ mod tests {
         wanted.devices = vec!["truck*".to_owned()];
         wanted.fences = vec!["yard".to_owned()];
         wanted.regions = VisibleRegions::only(["hel".to_owned(), "oulu".to_owned()]);
-        let browser = BrowserFilter::new(wanted);
+        let browser = BrowserFilter::new(wanted.into());
         let alerts = [
             raised("Truck 7", "hel", "yard"),
             raised("Truck 7", "hel", "port"),
@@ -211,7 +211,7 @@ mod tests {
         }
         let alerts = [unnamed, Raised::new(&record, Instant::now()).unwrap()];
         let texts = texts(
-            &BrowserFilter::new(wanted),
+            &BrowserFilter::new(wanted.into()),
             &alerts,
             &VisibleRegions::default(),
         );
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn many_alerts_and_long_ones_become_a_number() {
-        let browser = BrowserFilter::new(subscription("https://a.example/1", None));
+        let browser = BrowserFilter::new(subscription("https://a.example/1", None).into());
         let everywhere = VisibleRegions::default();
         let many: Vec<Raised> = (0..=EACH_MAX).map(|_| raised("a", "hel", "f")).collect();
         let count = json!({ "count": EACH_MAX + 1, "language": "en", "units": "metric" });

@@ -10,6 +10,7 @@ mod encryption;
 mod endpoint;
 mod key;
 mod messages;
+mod operations;
 mod progress;
 mod sender;
 mod services;
@@ -19,14 +20,15 @@ mod subscription;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use direct::BrowserError;
 pub(crate) use direct::UserBrowsers;
 pub use encryption::BrowserKeys;
-pub use endpoint::{Endpoint, PushHost};
-pub use key::PushKey;
+pub use endpoint::{PushEndpointError, PushHost, PushHostError};
+pub use key::{PushKey, PushKeyError};
+pub use operations::{BrowserRequest, PushSubscriptionError, list, subscribe, unsubscribe};
 pub use sink::PushSink;
-pub use subscription::{
-    BrowserReport, PushSubscription, SaveError, Units, remove, save, subscriptions,
-};
+pub(crate) use subscription::PushSubscription;
+pub use subscription::{BrowserReport, Units};
 
 /// The settings of `[push]`.
 #[derive(Debug)]

@@ -1,9 +1,10 @@
 //! Sends the messages of the sink, each in a task of its own, until its service has taken it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_base::log_pace::LogPace;
+use meridian_base::runtime;
 use meridian_node::node::Node;
 use meridian_sinks::CursorStore;
 use parking_lot::Mutex;
@@ -73,10 +74,10 @@ impl PushSender {
                 PushResponse::Later(reason, wanted) => {
                     self.log_failure(reason);
                     let wait = pause.max(wanted);
-                    if Instant::now() + wait >= message.until {
+                    if runtime::now() + wait >= message.until {
                         break "expired";
                     }
-                    tokio::time::sleep(wait).await;
+                    runtime::sleep(wait).await;
                     pause = (2 * pause).min(RETRY_DELAY_MAX);
                     if !self.is_subscribed(&message) {
                         break "gone";
@@ -89,20 +90,20 @@ impl PushSender {
     }
 
     async fn send(&self, message: &PushMessage) -> PushResponse {
-        let left = message.until.saturating_duration_since(Instant::now());
+        let left = message.until.saturating_duration_since(runtime::now());
         let sent = self.services.send(&message.browser, &message.text, left);
         sent.await
     }
 
     /// The user may have switched notifications off since.
     fn is_subscribed(&self, message: &PushMessage) -> bool {
-        let known = subscriptions(&self.node.cluster.meta.lock());
+        let known = subscriptions(&self.node);
         let mut known = known.iter();
         known.any(|known| known.endpoint == message.browser.endpoint)
     }
 
     async fn forget(&self, message: &PushMessage) {
-        if let Err(error) = remove(&self.node.cluster.meta, &message.browser).await {
+        if let Err(error) = remove(&self.node, &message.browser).await {
             // The answer to the next message is the same.
             tracing::debug!(%error, "Could not remove the subscription of a browser yet");
         }

@@ -1,9 +1,9 @@
 //! The sink `push`: gives the alerts of the event log to the browsers that want them.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use meridian_base::clock::wall_ms;
+use meridian_base::runtime::{self, wall_ms};
 use meridian_node::node::Node;
 use meridian_sinks::{
     Confirmed, CursorStore, Cursors, DestinationScope, Event, EventRecord, Sink, SinkError,
@@ -66,7 +66,7 @@ impl PushSink {
         // The sending end lives as long as the node.
         if self.changed.has_changed().unwrap_or(true) {
             self.changed.mark_unchanged();
-            let mut known = subscriptions(&self.node.cluster.meta.lock());
+            let mut known = subscriptions(&self.node);
             known.retain(|browser| !browser.only_rules);
             self.browsers = known.into_iter().map(BrowserFilter::new).collect();
         }
@@ -74,7 +74,7 @@ impl PushSink {
 
     /// The messages for the alerts of a batch.
     fn messages(&self, batch: &[EventRecord]) -> Vec<PushMessage> {
-        let now = Instant::now();
+        let now = runtime::now();
         let places = PlaceFences::new(self.node.cluster.meta.lock().fences().clone());
         let raised = |record: &EventRecord| {
             if matches!(&record.event, Event::Alert(alert) if places.is_visit(alert)) {
@@ -137,7 +137,7 @@ impl Sink for PushSink {
 
     /// Sends no message: people would wonder about it.
     async fn test(&self) -> Result<String, SinkError> {
-        let browsers = subscriptions(&self.node.cluster.meta.lock()).len();
+        let browsers = subscriptions(&self.node).len();
         Ok(format!(
             "browsers that get alerts: {browsers}; a test sends them nothing"
         ))

@@ -1,11 +1,11 @@
-//! The browsers that get alerts, as facts in the meta group.
+//! The browsers that get alerts, as records in the meta group.
 
 use std::sync::Arc;
 
-use meridian_auth::{Authenticator, ClusterAccounts, Tenant, VisibleRegions};
-use meridian_cluster::MetaLog;
-use meridian_core::shards::CommandRefusal;
-use meridian_shard::{MetaState, facts};
+use meridian_auth::{Authenticator, ClusterAccounts, RecordOwner, Scope, Tenant, VisibleRegions};
+use meridian_cluster::table::{LimitOf, RoomLimit, TableError, TableRecord};
+use meridian_node::node::Node;
+use meridian_shard::facts;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,42 +13,40 @@ use utoipa::ToSchema;
 use super::encryption::BrowserKeys;
 
 /// Number of browsers.
-const SUBSCRIPTIONS_MAX: usize = 1000;
-/// Number of browsers of one user. After that, the one that was silent for longest is deleted.
-const PER_USER_MAX: usize = 100;
+pub(super) const SUBSCRIPTIONS_MAX: usize = 1000;
 /// How long a subscription lasts if nothing tells whether its user still has the right to it,
 /// seconds. The dashboard renews it whenever it is opened.
 const UNPROVED_S: u64 = 30 * 86_400;
 
 /// One browser, and the alerts that it gets. An empty list sets no condition.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct PushSubscription {
-    /// Ends the key of its fact. Set by [`save`].
+pub(crate) struct PushSubscription {
+    /// The id of the record, which [`save`] sets. One of release 0.2 may be any number.
     #[serde(default)]
-    pub place: u64,
+    pub(super) place: u64,
     /// Its address at the push service.
-    pub endpoint: String,
-    pub keys: BrowserKeys,
+    pub(super) endpoint: String,
+    pub(super) keys: BrowserKeys,
     /// Types of alerts.
-    pub types: Vec<String>,
+    pub(super) types: Vec<String>,
     /// Patterns of devices, or of names, plates, groups and drivers, regardless of case.
-    pub devices: Vec<String>,
+    pub(super) devices: Vec<String>,
     /// Ids of fences.
-    pub fences: Vec<String>,
+    pub(super) fences: Vec<String>,
     /// Whether it gets only the messages of rules that name its user.
     #[serde(default)]
-    pub only_rules: bool,
+    pub(super) only_rules: bool,
     /// Language and units of the messages.
-    pub language: String,
-    pub units: Units,
+    pub(crate) language: String,
+    pub(crate) units: Units,
     /// The user; `None` if the API asked for no sign-in.
-    pub user: Option<String>,
+    pub(super) user: Option<String>,
     /// Whether the user was in the users file or in the cluster.
-    pub is_listed: bool,
+    pub(super) is_listed: bool,
     /// The regions that the user saw.
-    pub regions: VisibleRegions,
+    pub(super) regions: VisibleRegions,
     /// When the dashboard subscribed last, epoch seconds.
-    pub renewed_s: u64,
+    pub(super) renewed_s: u64,
 }
 
 /// A browser that gets notifications.
@@ -56,7 +54,7 @@ pub struct PushSubscription {
 #[schema(as = Browser)]
 pub struct BrowserReport {
     /// Identifies the browser.
-    id: String,
+    pub id: String,
     /// Address of the browser at its push service.
     endpoint: String,
     /// Types of alerts; empty for all.
@@ -83,26 +81,33 @@ pub enum Units {
     Imperial,
 }
 
-/// Why a subscription was not saved.
-#[derive(Debug, thiserror::Error)]
-pub enum SaveError {
-    #[error("the cluster could not save it ({0}): try again")]
-    Refused(#[from] CommandRefusal),
-    #[error(
-        "{} browsers get alerts already, which is the limit",
-        SUBSCRIPTIONS_MAX
-    )]
-    Full,
+impl TableRecord for PushSubscription {
+    const PREFIX: &'static str = facts::PUSH_SUBSCRIPTION;
+    const NOUN: &'static str = "subscription";
+    // The user comes first: the room that the user makes is also room in the tenant.
+    const LIMITS: &'static [RoomLimit] = &[
+        RoomLimit::displacing(LimitOf::EachOwner, 100),
+        RoomLimit::displacing(LimitOf::EachTenant, 100),
+        RoomLimit::refusing(LimitOf::Cluster, SUBSCRIPTIONS_MAX),
+    ];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::User(self.user.as_deref())
+    }
+
+    fn time_ms(&self) -> i64 {
+        i64::try_from(1000 * self.renewed_s).unwrap_or(i64::MAX)
+    }
 }
 
 impl PushSubscription {
     /// Identifies the browser.
-    pub fn id(&self) -> String {
+    pub(super) fn id(&self) -> String {
         format!("{:016x}", self.number())
     }
 
     /// The entry of a list in the API.
-    pub fn report(&self) -> BrowserReport {
+    pub(super) fn report(&self) -> BrowserReport {
         BrowserReport {
             id: self.id(),
             endpoint: self.endpoint.clone(),
@@ -117,7 +122,7 @@ impl PushSubscription {
     }
 
     /// The tenant of the user; `None` for a user of the provider.
-    pub fn tenant(&self, accounts: &ClusterAccounts) -> Option<Arc<Tenant>> {
+    pub(super) fn tenant(&self, accounts: &ClusterAccounts) -> Option<Arc<Tenant>> {
         accounts.tenant_of_user(self.user.as_deref()?)
     }
 
@@ -156,10 +161,6 @@ impl PushSubscription {
         !self.is_listed && now_s > self.renewed_s.saturating_add(UNPROVED_S)
     }
 
-    fn key(&self) -> String {
-        facts::key(facts::PUSH_SUBSCRIPTION, self.place)
-    }
-
     /// A number that other browsers do not have.
     fn number(&self) -> u64 {
         let digest = digest::digest(&digest::SHA256, self.endpoint.as_bytes());
@@ -168,54 +169,52 @@ impl PushSubscription {
     }
 }
 
-/// All subscriptions.
-pub fn subscriptions(meta: &MetaState) -> Vec<PushSubscription> {
-    meta.facts().json_below(facts::PUSH_SUBSCRIPTION)
+/// The subscriptions of all users, for the senders of messages.
+pub(super) fn subscriptions(node: &Node) -> Vec<Arc<PushSubscription>> {
+    node.table(Scope::cluster()).list()
 }
 
 /// Saves a subscription in place of an earlier one of the same browser.
-pub async fn save(meta: &MetaLog, mut new: PushSubscription) -> Result<(), SaveError> {
-    let known = subscriptions(&meta.lock());
+pub(super) async fn save(
+    node: &Node,
+    scope: &Scope,
+    mut new: PushSubscription,
+) -> Result<Arc<PushSubscription>, TableError> {
+    let known = subscriptions(node);
     let same = known.iter().find(|known| known.endpoint == new.endpoint);
     new.place = same.map_or_else(|| new.number(), |same| same.place);
-    if let Some(old) = displaced(&new, &known)? {
-        meta.change_fact(facts::delete(&old.key())).await?;
+    if let Some(old) = displaced(&new, &known) {
+        let all = node.table::<PushSubscription>(Scope::cluster());
+        all.remove_where(&|_, stored| stored == old).await?;
     }
-    Ok(meta.change_fact(facts::put_json(&new.key(), &new)).await?)
+    let id = new.place.to_string();
+    node.table(scope).put(&id, |_| new.clone()).await
 }
 
-/// Ends a subscription.
-pub async fn remove(meta: &MetaLog, ended: &PushSubscription) -> Result<(), CommandRefusal> {
-    let known = subscriptions(&meta.lock());
-    // A node of 56a3658 may have given its key to another browser by now.
-    match known.iter().find(|known| known.endpoint == ended.endpoint) {
-        Some(known) => meta.change_fact(facts::delete(&known.key())).await,
-        None => Ok(()),
-    }
+/// Ends the subscription of a browser that its push service no longer knows.
+pub(super) async fn remove(node: &Node, ended: &PushSubscription) -> Result<(), TableError> {
+    let all = node.table::<PushSubscription>(Scope::cluster());
+    all.remove_where(&|_, known| known.endpoint == ended.endpoint)
+        .await
 }
 
-/// The subscription of another browser that `new` displaces, if any.
+/// The subscription that `new` ends regardless of the limits: that of the previous user of its
+/// browser, or a lapsed one if the browser is new.
 fn displaced<'a>(
     new: &PushSubscription,
-    known: &'a [PushSubscription],
-) -> Result<Option<&'a PushSubscription>, SaveError> {
-    if known.iter().any(|known| known.endpoint == new.endpoint) {
-        return Ok(None);
-    }
-    let of_user = known.iter().filter(|one| one.user == new.user);
-    let displaced = match of_user.clone().count() >= PER_USER_MAX {
-        true => of_user.min_by_key(|one| one.renewed_s),
-        false => known.iter().find(|one| one.has_lapsed(new.renewed_s)),
-    };
-    match displaced {
-        None if known.len() >= SUBSCRIPTIONS_MAX => Err(SaveError::Full),
-        displaced => Ok(displaced),
+    known: &'a [Arc<PushSubscription>],
+) -> Option<&'a PushSubscription> {
+    let mut known = known.iter().map(Arc::as_ref);
+    match known.clone().find(|one| one.endpoint == new.endpoint) {
+        Some(same) => (same.user != new.user).then_some(same),
+        None => known.find(|one| one.has_lapsed(new.renewed_s)),
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use meridian_shard::MemoryStore;
+    use meridian_cluster::table::Records;
+    use meridian_shard::{MemoryStore, MetaState};
     use serde_json::json;
 
     use super::*;
@@ -241,7 +240,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn stored_subscriptions_are_read() {
+    fn a_stored_subscription_is_read_only_for_its_user() {
         let text = br#"{"place":7,"endpoint":"https://a.example/1","keys":{"p256dh":"","auth":""},
             "types":[],"devices":[],"fences":[],"language":"en","units":"metric","user":"ann",
             "is_listed":false,"regions":null,"renewed_s":1000}"#;
@@ -250,29 +249,28 @@ pub(super) mod tests {
         meta.apply(&entry, &mut MemoryStore::default());
         let mut expected = subscription("https://a.example/1", Some("ann"));
         expected.place = 7;
-        assert!(subscriptions(&meta) == [expected]);
+        let seen_by = |user| {
+            let scope = Scope::of_caller(user, None, &VisibleRegions::default());
+            Records::new(&meta, &scope).list::<PushSubscription>()
+        };
+        assert!(seen_by(Some("ann")) == [Arc::new(expected)]);
+        assert!(seen_by(Some("bob")).is_empty() && seen_by(None).is_empty());
     }
 
     #[test]
-    fn a_new_browser_displaces_a_lapsed_one_or_the_oldest_of_a_user_at_the_limit() {
-        let browser = |number: usize, user: usize| {
-            let (endpoint, user) = (format!("https://a.example/{number}"), user.to_string());
-            let mut browser = subscription(&endpoint, Some(&user));
-            browser.renewed_s += number as u64;
-            browser
-        };
-        let known = (0..SUBSCRIPTIONS_MAX).map(|number| browser(number, number / PER_USER_MAX));
-        let known: Vec<PushSubscription> = known.collect();
-        let stranger = browser(5000, 99);
-        assert!(matches!(displaced(&known[5], &known), Ok(None)));
-        assert!(matches!(displaced(&stranger, &known[1..]), Ok(None)));
-        assert!(matches!(displaced(&stranger, &known), Err(SaveError::Full)));
-        assert!(displaced(&browser(5000, 1), &known).unwrap() == Some(&known[PER_USER_MAX]));
-        let later = PushSubscription {
-            renewed_s: 1001 + UNPROVED_S,
-            ..stranger
-        };
-        assert!(displaced(&later, &known).unwrap() == Some(&known[0]));
+    fn a_subscription_displaces_a_lapsed_one_or_that_of_the_previous_user_of_its_browser() {
+        let known = [Arc::new(subscription("a", Some("ann")))];
+        for (endpoint, user, later_s, expected) in [
+            ("a", "ann", UNPROVED_S + 1, false),
+            ("a", "bob", 0, true),
+            ("b", "bob", UNPROVED_S, false),
+            ("b", "bob", UNPROVED_S + 1, true),
+        ] {
+            let mut new = subscription(endpoint, Some(user));
+            new.renewed_s += later_s;
+            let displaces = displaced(&new, &known).is_some();
+            assert_eq!(displaces, expected, "{endpoint} {user} {later_s}");
+        }
     }
 
     #[test]

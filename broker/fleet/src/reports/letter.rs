@@ -18,7 +18,7 @@ pub(super) struct ReportLetter<'a> {
 }
 
 impl ReportLetter<'_> {
-    pub(super) fn into_mail(mut self) -> Result<OutgoingMail, String> {
+    pub(super) fn into_mail(mut self) -> csv::Result<OutgoingMail> {
         let count = self.table.rows.len();
         if count > SHOWN_ROWS_MAX {
             let (shown, count) = (SHOWN_ROWS_MAX.to_string(), count.to_string());
@@ -28,7 +28,7 @@ impl ReportLetter<'_> {
         let (lines, notes) = (self.lines(), self.notes.join(" "));
         let [title, html_notes] = [&self.title, &notes].map(|text| escaped(text));
         let html_table = self.html_table(&lines);
-        let csv = self.csv().map_err(|error| error.to_string())?;
+        let csv = self.csv()?;
         Ok(OutgoingMail {
             identity: None,
             text: format!("{}\n\n{notes}\n\n{}", self.title, text_table(&lines)),

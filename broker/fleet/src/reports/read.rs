@@ -11,27 +11,21 @@ use meridian_queries::history::stored;
 use meridian_queries::trips;
 use meridian_shard::history::{AlertsOf, DAY_MS, EventPlace, HistoryReader};
 
+use super::error::ReportError;
 use super::schedule::{ReportKind, ReportPeriod, ReportSchedule};
 use super::tables::VehicleHistory;
 use crate::notifications::{VehicleChoice, known_vehicle};
+use crate::saved::SavedKind as _;
 
 /// Trips or alerts of one report. Its attachment then has about 10 MB, the limit of many servers.
 const ENTRIES_MAX: usize = 100_000;
-
-/// The regions of a schedule.
-pub(super) fn regions_of(schedule: &ReportSchedule) -> VisibleRegions {
-    match schedule.regions.is_empty() {
-        true => VisibleRegions::default(),
-        false => VisibleRegions::only(schedule.regions.clone()),
-    }
-}
 
 /// The history of each vehicle of a schedule, by the key of the vehicle.
 pub(super) async fn histories(
     node: &Node,
     schedule: &ReportSchedule,
     period: ReportPeriod,
-) -> Result<Vec<VehicleHistory>, String> {
+) -> Result<Vec<VehicleHistory>, ReportError> {
     let vehicles = vehicles(node, schedule).await?;
     let kinds = match schedule.report {
         ReportKind::Visits => [AlertKind::GeofenceEnter, AlertKind::GeofenceExit],
@@ -39,7 +33,7 @@ pub(super) async fn histories(
         _ => return with_trips(node, schedule, period, vehicles).await,
     };
     let keys = node.cluster.agreed.device_keys();
-    let (fence, regions) = (schedule.fence.clone(), regions_of(schedule));
+    let (fence, regions) = (schedule.fence.clone(), schedule.visible_regions());
     let read = move |history: &HistoryReader<'_>| {
         let mut found: HashMap<String, Vec<Alert>> = HashMap::new();
         let mut count = 0;
@@ -63,15 +57,13 @@ pub(super) async fn histories(
         };
         check_count(count).map(|()| vehicles.into_iter().map(with_alerts).collect())
     };
-    stored::read(node, read)
-        .await
-        .map_err(|error| error.to_string())?
+    stored::read(node, read).await?
 }
 
 async fn vehicles(
     node: &Node,
     schedule: &ReportSchedule,
-) -> Result<BTreeMap<String, VehicleHistory>, String> {
+) -> Result<BTreeMap<String, VehicleHistory>, ReportError> {
     let choice = VehicleChoice {
         devices: &schedule.devices,
         groups: &schedule.groups,
@@ -99,8 +91,7 @@ async fn vehicles(
         }
     };
     let all = DeviceSelection::of_regions(&VisibleRegions::default());
-    let listed = all.for_each(node, choose).await;
-    listed.map_err(|failure| failure.to_string())?;
+    all.for_each(node, choose).await?;
     Ok(chosen)
 }
 
@@ -109,20 +100,18 @@ async fn with_trips(
     schedule: &ReportSchedule,
     period: ReportPeriod,
     vehicles: BTreeMap<String, VehicleHistory>,
-) -> Result<Vec<VehicleHistory>, String> {
+) -> Result<Vec<VehicleHistory>, ReportError> {
     // The history cuts a trip at the start of the range, and the last stop ends with a later trip.
     let has_stops = schedule.report == ReportKind::Stops;
     let later_ms = if has_stops { DAY_MS } else { 0 };
     let (since_ms, until_ms) = (period.since_ms - DAY_MS, period.until_ms + later_ms);
     let (mut histories, mut count) = (Vec::new(), 0);
     for (key, mut vehicle) in vehicles {
-        let regions = regions_of(schedule);
+        let regions = schedule.visible_regions();
         let read = move |history: &HistoryReader<'_>| {
             trips::stored_trips(history, &key, since_ms..=until_ms, &|its| regions.has(its))
         };
-        vehicle.trips = stored::read(node, read)
-            .await
-            .map_err(|error| error.to_string())?;
+        vehicle.trips = stored::read(node, read).await?;
         vehicle.trips.retain(|trip| {
             trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= period.since_ms)
         });
@@ -134,11 +123,9 @@ async fn with_trips(
 }
 
 /// A part of the entries would be a wrong report.
-fn check_count(count: usize) -> Result<(), String> {
+fn check_count(count: usize) -> Result<(), ReportError> {
     match count {
         ..=ENTRIES_MAX => Ok(()),
-        _ => Err(format!(
-            "the report has more than {ENTRIES_MAX} entries: choose fewer vehicles, or each day"
-        )),
+        _ => Err(ReportError::TooLarge { max: ENTRIES_MAX }),
     }
 }

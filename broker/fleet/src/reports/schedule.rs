@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::notifications::{
-    MessageLanguage, NotificationOptions, RuleMistake, RuleRecipient, check_name, check_recipients,
-    read_time, read_zone,
+    MessageLanguage, NotificationOptions, RuleRecipient, check_name, check_recipients, read_time,
+    read_zone,
 };
 use crate::push::Units;
-use crate::saved::SavedKind;
+use crate::saved::{RuleMistake, SavedKind};
 
 /// After a failure, the reports of so many periods are still sent.
 pub(super) const PERIODS_MAX: i32 = 7;
@@ -30,7 +30,7 @@ pub struct ReportSchedule {
     /// Time zone of the days and of all times, such as `Europe/Helsinki`.
     pub(super) time_zone: String,
     /// From 1 to 20 mail addresses.
-    pub recipients: Vec<String>,
+    pub(super) recipients: Vec<String>,
     /// Patterns of the ids or names of vehicles, regardless of case: `*` matches any characters.
     pub(super) devices: Vec<String>,
     /// Groups of vehicles.
@@ -38,7 +38,7 @@ pub struct ReportSchedule {
     /// Regions. Default: those that the user sees.
     pub(super) regions: Vec<String>,
     /// Id of a fence; empty for anywhere.
-    pub fence: String,
+    pub(super) fence: String,
     pub(super) language: MessageLanguage,
     pub(super) units: Units,
 }
@@ -65,7 +65,7 @@ pub(crate) enum ReportRhythm {
 
 /// The days of one report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReportPeriod {
+pub(super) struct ReportPeriod {
     pub(super) first: Date,
     pub(super) last: Date,
     /// The first and the last millisecond.
@@ -128,7 +128,7 @@ impl ReportKind {
 }
 
 impl ReportSchedule {
-    pub fn check(&self, options: &NotificationOptions) -> Result<(), RuleMistake> {
+    pub(super) fn check(&self, options: &NotificationOptions) -> Result<(), RuleMistake> {
         check_name(&self.name)?;
         read_time("/at", &self.at)?;
         read_zone(&self.time_zone)?;
@@ -142,7 +142,7 @@ impl ReportSchedule {
     }
 
     /// The period that has ended last for `back` 0, the one before it for 1, and so on.
-    pub fn period(&self, now_ms: i64, back: i32) -> Option<ReportPeriod> {
+    pub(super) fn period(&self, now_ms: i64, back: i32) -> Option<ReportPeriod> {
         let zone = self.zone();
         let now = Timestamp::from_millisecond(now_ms).ok()?;
         let today = zone.to_datetime(now).date();
