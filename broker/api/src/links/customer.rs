@@ -4,10 +4,8 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
-use meridian_base::clock::wall_ms;
-use meridian_fleet::links::{ending, stored};
+use meridian_fleet::links;
 use meridian_gateways::http::HttpProblem;
-use meridian_queries::device_states;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -74,41 +72,17 @@ pub(crate) async fn view(
     State(api): ApiState,
     request: HeaderMap,
 ) -> Result<Json<CustomerView>, HttpProblem> {
-    // A node without a leader would not learn that the link was revoked.
-    if api.node.cluster.meta.group().status().leader.is_none() {
-        return Err(HttpProblem::unavailable("try again later"));
-    }
     let header = request.get(header::AUTHORIZATION);
     let credentials = header.and_then(|header| RequestCredentials::read(header.to_str().ok()?));
-    let link = credentials.and_then(|given| stored::by_token(&api.node, &given.password));
-    let link = link.filter(|link| {
-        let tenant = api
-            .node
-            .broker
-            .auth
-            .cluster()
-            .tenant_of_region(&link.region);
-        wall_ms() < link.until_ms && tenant.is_none_or(|tenant| tenant.is_active())
-    });
-    let link = link.ok_or_else(|| {
-        HttpProblem::not_found(
-            "this link has ended, or is incomplete: ask its sender for a new one",
-        )
-    })?;
-    let device = device_states::view(&api.node, &link.device_key).await;
-    let device = device.map_err(|_| HttpProblem::unavailable("try again later"))?;
-    let arrived =
-        ending::arrival_ms(&api.node, &api.arrival_searches, &link, device.as_ref()).await;
-    // The reason may name files of the node.
-    let arrived = arrived.map_err(|_| HttpProblem::unavailable("try again later"))?;
-    let shown = device.filter(|device| arrived.is_none() && link.regions.has(&device.region));
+    let token = credentials.as_ref().map(|given| &given.password[..]);
+    let link = links::open(&api.node, &api.arrival_searches, token).await?;
     let config = &api.page_servers.config;
     Ok(Json(CustomerView {
         label: link.label,
         until: link.until_ms,
-        has_destination: link.fence.is_some(),
-        arrived,
-        position: shown.map(|device| CustomerPosition {
+        has_destination: link.has_destination,
+        arrived: link.arrived_ms,
+        position: link.device.map(|device| CustomerPosition {
             ts: device.last.ts_ms,
             lat: device.last.at.lat_deg(),
             lon: device.last.at.lon_deg(),

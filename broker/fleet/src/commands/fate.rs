@@ -5,21 +5,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_auth::ClusterAccounts;
+use meridian_auth::Scope;
 use meridian_base::runtime;
+use meridian_cluster::table::TableError;
 use meridian_core::command_receipts::CommandReceipt;
-use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_queries::device_states::view;
-use meridian_shard::facts::{self, ClusterFacts};
-use meridian_shard::{DeviceKeys, MetaState, log};
+use meridian_queries::questions::QueryFailure;
 
-use super::record::{CommandRecord, of_device};
+use super::record::{CommandRecipient, CommandRecord, id_in_key, of_device};
 
 /// Pause while the meta group has no leader.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The clock of the node that took a command may be ahead by this, milliseconds.
 const CLOCK_AHEAD_MAX_MS: i64 = 1000;
+
+/// Why a receipt is not recorded yet.
+#[derive(Debug, thiserror::Error)]
+enum FateError {
+    #[error(transparent)]
+    Device(#[from] QueryFailure),
+    #[error(transparent)]
+    Table(#[from] TableError),
+}
 
 /// Records receipts until the node stops. Without a leader they wait, in their order.
 pub(crate) async fn record_receipts(node: Arc<Node>) {
@@ -38,32 +46,9 @@ pub(crate) async fn record_receipts(node: Arc<Node>) {
     }
 }
 
-async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefusal> {
-    let keys = node.cluster.agreed.device_keys();
-    let is_in_region = match receipt {
-        CommandReceipt::Answered { region, device, .. } => {
-            let view = view(node, &keys.key(region, device)).await;
-            let view = view.map_err(|_| CommandRefusal::Unavailable)?;
-            view.is_some_and(|view| view.region == *region)
-        }
-        CommandReceipt::Acknowledged { .. } => false,
-    };
-    let accounts = node.broker.auth.cluster();
-    let plan =
-        |meta: &MetaState| change(meta.facts(), accounts, receipt, keys, is_in_region).ok_or(());
-    // The inner error says that the receipt changes nothing.
-    node.cluster.meta.update(plan).await.map(drop)
-}
-
-/// The entry that records a receipt; `None` if it is no news about a known command.
-/// `is_in_region`: the device is now in the region that the topic of its answer names.
-fn change(
-    known: &ClusterFacts,
-    accounts: &ClusterAccounts,
-    receipt: &CommandReceipt,
-    keys: DeviceKeys,
-    is_in_region: bool,
-) -> Option<log::MetaEntry> {
+/// Records a receipt, if it is news about a known command.
+async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> {
+    let table = node.table::<CommandRecord>(Scope::cluster());
     match receipt {
         CommandReceipt::Acknowledged {
             key,
@@ -72,13 +57,22 @@ fn change(
             filters,
             at_ms,
         } => {
-            let mut command: CommandRecord = known.json(key)?;
-            let client = (client_id.as_str(), user.as_deref());
-            if command.delivered_ts.is_some() || !command.is_device(accounts, client, filters) {
-                return None;
+            let delivered = |command: &CommandRecord| {
+                let recipient = CommandRecipient {
+                    client_id: client_id.as_str(),
+                    user: user.as_deref(),
+                    filters,
+                };
+                let is_news = command.delivered_ts.is_none()
+                    && command.is_device(node.broker.auth.cluster(), recipient);
+                is_news.then(|| CommandRecord {
+                    delivered_ts: Some(*at_ms),
+                    ..command.clone()
+                })
+            };
+            if let Some(id) = id_in_key(key) {
+                table.update(id, delivered).await?;
             }
-            command.delivered_ts = Some(*at_ms);
-            Some(facts::put_json(key, &command))
         }
         CommandReceipt::Answered {
             region,
@@ -87,24 +81,33 @@ fn change(
             payload,
             at_ms,
         } => {
-            let device = keys.key(region, device);
-            let mut commands = of_device(known, &device);
+            let key = node.cluster.agreed.device_keys().key(region, device);
+            let view = view(node, &key).await?;
+            let is_in_region = view.is_some_and(|view| view.region == *region);
+            let mut commands = node.records(Scope::cluster(), |all| of_device(all, &key));
             // The command may have been sent again while this receipt waited.
             commands.retain(|one| one.id == *named || one.sent_ts <= at_ms + CLOCK_AHEAD_MAX_MS);
             // A client may have the right to publish for all devices of only one region.
             commands.retain(|one| is_in_region || one.region == *region);
-            let mut command = answered(commands, named)?;
-            command.answered_ts = Some(*at_ms);
-            command.answer = Some(String::from_utf8_lossy(payload).into_owned());
-            Some(facts::put_json(&command.key(&device), &command))
+            let with_answer = |command: &CommandRecord| {
+                command.answered_ts.is_none().then(|| CommandRecord {
+                    answered_ts: Some(*at_ms),
+                    answer: Some(String::from_utf8_lossy(payload).into_owned()),
+                    ..command.clone()
+                })
+            };
+            if let Some(command) = answered(commands, named) {
+                table.update(&command.record_id(&key), with_answer).await?;
+            }
         }
     }
+    Ok(())
 }
 
 /// The command that an answer is for, unless it has one: the command with this id, or the newest
 /// one with this name. A repeated answer therefore never counts for an older command.
-fn answered(commands: Vec<CommandRecord>, named: &str) -> Option<CommandRecord> {
-    let is_named = |command: &CommandRecord| command.id == named || command.name == named;
+fn answered(commands: Vec<Arc<CommandRecord>>, named: &str) -> Option<Arc<CommandRecord>> {
+    let is_named = |command: &Arc<CommandRecord>| command.id == named || command.name == named;
     let found = commands.into_iter().rfind(is_named);
     found.filter(|command| command.answered_ts.is_none())
 }
@@ -121,19 +124,20 @@ mod tests {
             answered_ts,
             ..CommandRecord::default()
         };
-        let commands = vec![
+        let commands = [
             command("1", "lock", None),
             command("2", "lock", None),
             command("3", "ring", None),
             command("4", "ring", Some(5)),
-        ];
+        ]
+        .map(Arc::new);
         for (named, expected) in [
             ("1", Some("1")),
             ("lock", Some("2")),
             ("ring", None),
             ("x", None),
         ] {
-            let found = answered(commands.clone(), named).map(|command| command.id);
+            let found = answered(commands.to_vec(), named).map(|command| command.id.clone());
             assert_eq!(found.as_deref(), expected, "{named}");
         }
     }

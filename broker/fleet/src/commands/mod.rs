@@ -5,29 +5,35 @@
 //! `fate` records that, and the answer. `jobs` sends one command to many devices.
 
 mod fate;
-pub mod record;
+pub(crate) mod record;
+mod request;
+mod sending;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use meridian_auth::Scope;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_cluster::table::{TableError, TableRecord as _, key_of};
 use meridian_core::command_receipts::answer_topic;
 use meridian_core::router::{Owner, RoutedMessage, topic};
-use meridian_core::shards::CommandRefusal;
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_node::node::Node;
-use meridian_shard::{facts, log};
-use record::CommandRecord;
+pub use record::{CommandRecord, CommandState};
+pub use request::{IdSuffix, NewCommand, NewCommandError};
+pub use sending::{SendCommandError, send};
 
-/// The meta group has not confirmed a change of the commands or the jobs.
+use crate::named_device::{NamedDevice, NamedDeviceError};
+
+/// The meta group has not confirmed that devices are erased from the commands or the jobs.
 #[derive(Debug, thiserror::Error)]
-#[error("the cluster could not change its list of commands ({0}): try again")]
-pub struct CommandListError(#[from] CommandRefusal);
+#[error(transparent)]
+pub struct CommandListError(#[from] TableError);
 
 impl OperationError for CommandListError {
     fn kind(&self) -> OperationErrorKind {
-        OperationErrorKind::Unavailable
+        self.0.kind()
     }
 }
 
@@ -36,15 +42,15 @@ pub fn start(node: &Arc<Node>) {
     node.spawn(fate::record_receipts(Arc::clone(node)));
 }
 
-/// The message of the command whose record has this key.
-pub fn message(command: &CommandRecord, key: &str) -> Option<RoutedMessage> {
+/// The message of the command whose record has this id.
+pub(crate) fn message(command: &CommandRecord, record_id: &str) -> Option<RoutedMessage> {
     let expiry_ms = u64::try_from(command.expires_ts - command.sent_ts).ok()?;
     let expiry_s = u32::try_from(expiry_ms.div_ceil(1000)).ok()?;
     let answers = answer_topic(&command.region, &command.device, &command.id);
     let properties = MessageProperties {
         message_expiry_s: Some(expiry_s),
         response_topic: Some(topic(&answers)?),
-        correlation_data: Some(key.to_owned().into()),
+        correlation_data: Some(key_of::<CommandRecord>(record_id).into()),
         ..Default::default()
     };
     Some(RoutedMessage {
@@ -59,28 +65,23 @@ pub fn message(command: &CommandRecord, key: &str) -> Option<RoutedMessage> {
     })
 }
 
-/// Changes a fact of a command or a job, and waits until this node has the change.
-pub async fn change(node: &Node, fact: log::MetaEntry) -> Result<(), CommandListError> {
-    node.cluster
-        .meta
-        .change_fact(fact)
-        .await
-        .map_err(CommandListError)
+/// The last commands to a device, also those of jobs, newest first.
+pub async fn list(
+    node: &Node,
+    scope: &Scope,
+    device: NamedDevice<'_>,
+) -> Result<Vec<Arc<CommandRecord>>, NamedDeviceError> {
+    let key = device.find(node, scope).await?.key;
+    // A scope may cover the command of a job without covering that job.
+    let mut commands = node.records(Scope::cluster(), |all| record::of_device(all, &key));
+    commands.retain(|command| scope.covers(&command.owner()));
+    commands.reverse();
+    commands.truncate(record::OF_DEVICE_MAX);
+    Ok(commands)
 }
 
 /// Deletes the records of the commands to the devices with these keys.
 pub async fn erase(node: &Node, devices: &HashSet<String>) -> Result<(), CommandListError> {
-    let keys: Vec<String> = {
-        let meta = node.cluster.meta.lock();
-        let all = meta
-            .facts()
-            .entries_below(facts::COMMAND)
-            .map(|(key, _)| key);
-        let is_meant = |key: &&str| record::device_of(key).is_some_and(|of| devices.contains(of));
-        all.filter(is_meant).map(str::to_owned).collect()
-    };
-    for key in keys {
-        change(node, facts::delete(&key)).await?;
-    }
-    Ok(())
+    let commands = node.table::<CommandRecord>(Scope::cluster());
+    Ok(commands.remove_of_devices(devices).await?)
 }

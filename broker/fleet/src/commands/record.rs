@@ -2,18 +2,21 @@
 
 use std::sync::Arc;
 
-use meridian_auth::ClusterAccounts;
+use meridian_auth::{ClusterAccounts, RecordOwner};
+use meridian_cluster::table::{LimitOf, Records, RoomLimit, TableRecord};
 use meridian_mqtt::topic::{TopicFilter, TopicName};
-use meridian_shard::facts::{self, ClusterFacts};
+use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use meridian_cluster::table::largest_owner_first;
+use crate::job_record::JobRecord;
 
 /// Commands that are kept of one device, and of all devices. A new one displaces the oldest:
 /// of its device, or of the tenant that has most.
-pub const OF_DEVICE_MAX: usize = 20;
+pub(super) const OF_DEVICE_MAX: usize = 20;
 const COMMANDS_MAX: usize = 10_000;
+/// Begins the record ids of the commands of jobs.
+const JOB_MARK: &str = facts::JOB_COMMAND.split_at(facts::COMMAND.len()).1;
 
 /// A command. Times are epoch milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -59,6 +62,43 @@ pub enum CommandState {
     Expired,
 }
 
+/// The id of a record is `DEVICE_KEY/ID` for a single command, and `#JOB/DEVICE_KEY` in a job.
+impl TableRecord for CommandRecord {
+    const PREFIX: &'static str = facts::COMMAND;
+    const NOUN: &'static str = "command";
+    const LIMITS: &'static [RoomLimit] = &[
+        RoomLimit::displacing(LimitOf::EachDevice, OF_DEVICE_MAX),
+        RoomLimit::displacing(LimitOf::Cluster, COMMANDS_MAX),
+    ];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::Region(&self.region)
+    }
+
+    fn device<'a>(&'a self, id: &'a str) -> Option<&'a str> {
+        match id.strip_prefix(JOB_MARK) {
+            Some(rest) => rest.split_once('/').map(|(_, device)| device),
+            None => id.rsplit_once('/').map(|(device, _)| device),
+        }
+    }
+
+    fn time_ms(&self) -> i64 {
+        self.sent_ts
+    }
+
+    /// A job would send a displaced command again.
+    fn is_counted(id: &str) -> bool {
+        !id.starts_with(JOB_MARK)
+    }
+}
+
+/// A client that gets the message of a command.
+pub(crate) struct CommandRecipient<'a> {
+    pub(crate) client_id: &'a str,
+    pub(crate) user: Option<&'a str>,
+    pub(crate) filters: &'a [TopicFilter],
+}
+
 impl CommandRecord {
     pub fn state(&self, now_ms: i64) -> CommandState {
         match (self.answered_ts, self.delivered_ts) {
@@ -69,11 +109,11 @@ impl CommandRecord {
         }
     }
 
-    /// The key of its fact, if its device has this key.
-    pub fn key(&self, device_key: &str) -> String {
+    /// The id of its record, if its device has this key.
+    pub(super) fn record_id(&self, device_key: &str) -> String {
         match &self.job {
-            Some(job) => job_key(job, device_key),
-            None => format!("{}{}", prefix(device_key), self.id),
+            Some(job) => id_in_job(job, device_key),
+            None => format!("{device_key}/{}", self.id),
         }
     }
 
@@ -86,9 +126,13 @@ impl CommandRecord {
     pub(crate) fn is_device(
         &self,
         accounts: &ClusterAccounts,
-        (client_id, user): (&str, Option<&str>),
-        filters: &[TopicFilter],
+        recipient: CommandRecipient<'_>,
     ) -> bool {
+        let CommandRecipient {
+            client_id,
+            user,
+            filters,
+        } = recipient;
         let tenant = user.and_then(|user| accounts.tenant_of_user(user));
         let names = match &tenant {
             // A client can send itself a message with the Correlation Data of any command.
@@ -108,81 +152,33 @@ impl CommandRecord {
     }
 }
 
-/// The beginning of the keys of all single commands to the device with this key.
-fn prefix(device_key: &str) -> String {
-    format!("{}{device_key}/", facts::COMMAND)
+/// The record id of the command of a job to the device with this key.
+pub(crate) fn id_in_job(job: &str, device_key: &str) -> String {
+    format!("{JOB_MARK}{job}/{device_key}")
 }
 
-/// The keys of the single commands to the device with this key.
-fn single_keys(known: &ClusterFacts, device_key: &str) -> Vec<String> {
-    // A device of the provider may have the name that begins the keys of a tenant's devices.
-    let is_own = |key: &&str| split(key).is_some_and(|(device, _)| device == device_key);
-    let prefix = prefix(device_key);
-    let keys = known.entries_below(&prefix).map(|(key, _)| key);
-    keys.filter(is_own).map(str::to_owned).collect()
-}
-
-/// The key of the command of a job to the device with this key.
-pub(crate) fn job_key(job: &str, device_key: &str) -> String {
-    format!("{}{job}/{device_key}", facts::JOB_COMMAND)
+/// The record id in the key of a command's fact, which messages and exactly-once ids carry.
+pub(crate) fn id_in_key(key: &str) -> Option<&str> {
+    key.strip_prefix(CommandRecord::PREFIX)
 }
 
 /// The commands to the device with this key, also those of jobs, oldest first.
-pub fn of_device(known: &ClusterFacts, device_key: &str) -> Vec<CommandRecord> {
-    let single = single_keys(known, device_key).into_iter();
-    let mut commands: Vec<CommandRecord> = single.filter_map(|key| known.json(&key)).collect();
-    for (key, _) in known.entries_below(facts::JOB) {
-        let job = &key[facts::JOB.len()..];
-        commands.extend(known.json::<CommandRecord>(&job_key(job, device_key)));
+pub(super) fn of_device(records: Records<'_>, device_key: &str) -> Vec<Arc<CommandRecord>> {
+    let single = records.below::<CommandRecord>(&format!("{device_key}/"));
+    // A device of the provider may have the name that begins the keys of a tenant's devices.
+    let own = single.filter(|(id, command)| command.device(id) == Some(device_key));
+    let mut commands = Vec::from_iter(own.map(|(_, command)| command));
+    for (job, _) in records.below::<JobRecord>("") {
+        commands.extend(records.get::<CommandRecord>(&id_in_job(job, device_key)));
     }
     commands.sort_by_key(|command| command.sent_ts);
     commands
 }
 
-/// The key of the device in the key of any command.
-pub(super) fn device_of(key: &str) -> Option<&str> {
-    match key.strip_prefix(facts::JOB_COMMAND) {
-        Some(rest) => rest.split_once('/').map(|(_, device)| device),
-        None => split(key).map(|(device, _)| device),
-    }
-}
-
-/// The key of the device, and the id, in the key of a single command.
-fn split(key: &str) -> Option<(&str, &str)> {
-    key.strip_prefix(facts::COMMAND)?.rsplit_once('/')
-}
-
-/// The keys of the commands that a new one to this device displaces. Those of jobs stay.
-pub fn displaced(
-    known: &ClusterFacts,
-    accounts: &ClusterAccounts,
-    device_key: &str,
-) -> Vec<String> {
-    let own = single_keys(known, device_key);
-    let all = known.entries_below(facts::COMMAND).map(|(key, _)| key);
-    let single = all.filter(|key| !key.starts_with(facts::JOB_COMMAND));
-    let (mut keys, max): (Vec<&str>, usize) = match own.len() >= OF_DEVICE_MAX {
-        true => (own.iter().map(String::as_str).collect(), OF_DEVICE_MAX),
-        false => (single.collect(), COMMANDS_MAX),
-    };
-    // Nodes that add some at the same time can exceed a limit.
-    let excess = (keys.len() + 1).saturating_sub(max);
-    if excess > 0 && accounts.has_tenants() {
-        keys.sort_by_cached_key(|&key| split(key).map(|(_, id)| id));
-        keys = largest_owner_first(keys, |key| {
-            let (prefix, _) = split(key)?.0.split_once('/')?;
-            let tenant = accounts.tenant(prefix);
-            let tenant = tenant.or_else(|| accounts.tenant_of_region(prefix))?;
-            Some(Arc::clone(&tenant.name))
-        });
-    } else if excess > 0 {
-        keys.select_nth_unstable_by_key(excess - 1, |key| split(key).map(|(_, id)| id));
-    }
-    keys[..excess].iter().map(|key| (*key).to_owned()).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use meridian_auth::Scope;
+    use meridian_cluster::table::{key_of, put_entry};
     use meridian_shard::{MemoryStore, MetaState};
 
     use super::*;
@@ -223,29 +219,44 @@ mod tests {
             ("office", "gps/hel/van/#", false),
         ] {
             let filters = [filter.parse().unwrap()];
-            let is_device =
-                lock().is_device(&ClusterAccounts::default(), (client_id, None), &filters);
+            let recipient = CommandRecipient {
+                client_id,
+                user: None,
+                filters: &filters,
+            };
+            let is_device = lock().is_device(&ClusterAccounts::default(), recipient);
             assert_eq!(is_device, expected, "{client_id} {filter}");
         }
     }
 
     #[test]
-    fn a_new_command_displaces_the_oldest_of_its_device_or_of_all() {
-        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
-        let accounts = ClusterAccounts::default();
-        for number in 0..COMMANDS_MAX {
-            let device = 499 - number / OF_DEVICE_MAX;
-            let key = format!("{}{number:05}", prefix(&format!("van-{device}")));
-            assert!(number > 30 || displaced(meta.facts(), &accounts, "new").is_empty());
-            meta.apply(&facts::put(&key, Vec::new()), &mut store);
+    fn the_key_of_a_command_names_its_device_and_only_single_commands_take_room() {
+        for (job, key, is_counted) in [
+            (None, "command-hel/van/7", true),
+            (Some("7"), "command-#7/hel/van", false),
+        ] {
+            let command = CommandRecord {
+                id: "7".to_owned(),
+                job: job.map(str::to_owned),
+                ..lock()
+            };
+            let id = command.record_id("hel/van");
+            assert_eq!(key_of::<CommandRecord>(&id), key);
+            assert_eq!(command.device(&id), Some("hel/van"));
+            assert_eq!(CommandRecord::is_counted(&id), is_counted);
         }
-        assert_eq!(
-            displaced(meta.facts(), &accounts, "van-498"),
-            ["command-van-498/00020"]
-        );
-        assert_eq!(
-            displaced(meta.facts(), &accounts, "new"),
-            ["command-van-499/00000"]
-        );
+    }
+
+    #[test]
+    fn a_device_with_the_name_of_a_tenant_has_only_its_own_commands() {
+        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        meta.apply(&put_entry("7", &JobRecord::default()), &mut store);
+        for (sent_ts, id) in (1..).zip(["#7/acme", "#7/acme/van", "acme/8", "acme/van/9"]) {
+            let command = CommandRecord { sent_ts, ..lock() };
+            meta.apply(&put_entry(id, &command), &mut store);
+        }
+        let commands = of_device(Records::new(&meta, Scope::cluster()), "acme");
+        let times = Vec::from_iter(commands.iter().map(|command| command.sent_ts));
+        assert_eq!(times, [1, 3]);
     }
 }

@@ -1,13 +1,14 @@
 //! Which devices of a job have not been sent their command, and whether it is due.
 
+use meridian_auth::Scope;
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 
-use super::job::{JobCondition, JobRecord};
 use super::roster;
 use super::target::TargetSearch;
-use crate::commands::record::{CommandRecord, job_key};
+use crate::commands::record::{CommandRecord, id_in_job};
+use crate::job_record::{JobCondition, JobRecord};
 
 /// A command with conditions expires this soon, milliseconds. Otherwise it could wait in the
 /// session of a device that has just lost its connection, and arrive in any state.
@@ -16,8 +17,8 @@ const CONDITIONAL_EXPIRY_MS: i64 = 60_000;
 /// The keys of the devices of a job that have no command yet, sorted.
 pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
     let devices = roster::devices(node, &job.id).into_iter();
-    let meta = node.cluster.meta.lock();
-    let is_waiting = |device: &String| meta.facts().get(&job_key(&job.id, device)).is_none();
+    let commands = node.table::<CommandRecord>(Scope::cluster());
+    let is_waiting = |device: &String| commands.get(&id_in_job(&job.id, device)).is_none();
     devices.filter(is_waiting).collect()
 }
 
@@ -25,7 +26,8 @@ pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
 pub(super) fn command(
     node: &Node,
     job: &JobRecord,
-    (device, states): (&str, &DeviceStates),
+    device: &str,
+    states: &DeviceStates,
 ) -> Option<CommandRecord> {
     let view = states
         .view(device)

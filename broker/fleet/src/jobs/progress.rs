@@ -1,17 +1,17 @@
 //! The state of each device of a job, and their totals.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::job::JobRecord;
 use super::roster;
-use crate::commands::record::{CommandRecord, CommandState, job_key};
+use crate::commands::record::{CommandRecord, CommandState, id_in_job};
+use crate::job_record::JobRecord;
 
 /// `waiting`: the command has not been sent yet. `unsent`: the job has ended before that. The
 /// others are the states of the command.
@@ -51,28 +51,20 @@ pub struct JobTotals {
     unsent: usize,
 }
 
-/// The commands of a job, by the keys of their devices.
-pub(super) async fn commands(node: &Node, job: &str) -> BTreeMap<String, CommandRecord> {
-    let prefix = job_key(job, "");
-    // Reading them takes too long to keep the state locked.
-    let stored: Vec<(String, Vec<u8>)> = {
-        let meta = node.cluster.meta.lock();
-        let entries = meta.facts().entries_below(&prefix);
-        let copies = entries.map(|(key, json)| (key[prefix.len()..].to_owned(), json.to_vec()));
-        copies.collect()
-    };
-    let read = |(device, json): (String, Vec<u8>)| {
-        Some((device, serde_json::from_slice::<CommandRecord>(&json).ok()?))
-    };
-    runtime::blocking(move || stored.into_iter().filter_map(read).collect()).await
+/// A device of a job as the records have it.
+struct RosterEntry {
+    key: String,
+    state: JobDeviceState,
+    command: Option<Arc<CommandRecord>>,
 }
 
-/// The devices of a job, with their keys.
-pub async fn devices(node: &Node, job: &JobRecord) -> Vec<(String, JobDevice)> {
-    let mut commands = commands(node, &job.id).await;
+async fn entries(node: &Node, job: &JobRecord) -> Vec<RosterEntry> {
+    let commands = node.table::<CommandRecord>(Scope::cluster());
     let (now_ms, is_running) = (wall_ms(), job.is_running());
-    let describe = |key: String| {
-        let command = commands.remove(&key);
+    let mut entries = Vec::new();
+    // One at a time, because parsing all commands takes too long to keep the state locked.
+    for key in roster::devices(node, &job.id) {
+        let command = commands.get(&id_in_job(&job.id, &key));
         let state = match command.as_ref().map(|command| command.state(now_ms)) {
             None if is_running => JobDeviceState::Waiting,
             None => JobDeviceState::Unsent,
@@ -81,6 +73,24 @@ pub async fn devices(node: &Node, job: &JobRecord) -> Vec<(String, JobDevice)> {
             Some(CommandState::Answered) => JobDeviceState::Answered,
             Some(CommandState::Expired) => JobDeviceState::Expired,
         };
+        entries.push(RosterEntry {
+            key,
+            state,
+            command,
+        });
+        tokio::task::coop::consume_budget().await;
+    }
+    entries
+}
+
+/// The devices of a job, with their keys.
+pub async fn devices(node: &Node, job: &JobRecord) -> Vec<(String, JobDevice)> {
+    let describe = |entry: RosterEntry| {
+        let RosterEntry {
+            key,
+            state,
+            command,
+        } = entry;
         let in_key = key.rsplit_once('/').map(|(region, _)| region);
         // The keys of a tenant's devices begin with its name instead.
         let in_key = in_key.filter(|prefix| node.broker.auth.cluster().tenant(prefix).is_none());
@@ -89,19 +99,18 @@ pub async fn devices(node: &Node, job: &JobRecord) -> Vec<(String, JobDevice)> {
             device: device_name(&key).to_owned(),
             region: region.or(in_key).map(str::to_owned),
             state,
-            command,
+            command: command.map(Arc::unwrap_or_clone),
         };
         (key, device)
     };
-    let keys = roster::devices(node, &job.id).into_iter();
-    keys.map(describe).collect()
+    entries(node, job).await.into_iter().map(describe).collect()
 }
 
 pub async fn totals(node: &Node, job: &JobRecord) -> JobTotals {
     let mut totals = JobTotals::default();
-    for (_, device) in devices(node, job).await {
+    for entry in entries(node, job).await {
         totals.devices += 1;
-        *match device.state {
+        *match entry.state {
             JobDeviceState::Waiting => &mut totals.waiting,
             JobDeviceState::Queued => &mut totals.queued,
             JobDeviceState::Delivered => &mut totals.delivered,

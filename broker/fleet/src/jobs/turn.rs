@@ -8,111 +8,104 @@
 //! after any failure. A shard that knows a turn rejects the publications of earlier ones. So once
 //! the shard knows the turn, a missing id stays missing, and a released one is not used again.
 
+use std::sync::Arc;
+
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
+use meridian_cluster::duty::{Lead, LeadError};
+use meridian_cluster::table::{Records, delete_entry, key_of, put_entry};
 use meridian_core::command_receipts::JOB_ID_MARK;
 use meridian_core::router::{RoutedMessage, topic};
-use meridian_core::shards::Shard;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
 use meridian_queries::located::moving_region;
-use meridian_queries::questions::{ask, ask_all};
-use meridian_shard::facts::{self, ClusterFacts};
+use meridian_queries::questions::{QueryFailure, ask, ask_all};
 use meridian_shard::log::command::Body;
-use meridian_shard::{META_GROUP, MetaReply, Reply, log, replacing};
+use meridian_shard::{META_GROUP, MetaState, Reply, facts, log};
 
-use crate::commands::record::CommandRecord;
+use crate::commands::record::{CommandRecord, id_in_key};
 
-/// How often a change is tried while other changes of its fact come first.
-const ATTEMPTS_MAX: u32 = 10;
+/// Why a turn ends. The outcome of one of its publications may then be unknown.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JobTurnError {
+    #[error(transparent)]
+    Lead(#[from] LeadError),
+    #[error(transparent)]
+    Query(#[from] QueryFailure),
+    #[error("shard {shard}: {source}")]
+    Unread { shard: String, source: QueryFailure },
+    #[error("shard {shard}: {source}")]
+    Refused {
+        shard: String,
+        source: CommandRefusal,
+    },
+    #[error("shard {shard}: another leader has continued meanwhile")]
+    Superseded { shard: String },
+    #[error("shard {shard}: the region is moving to another shard")]
+    Moved { shard: String },
+    #[error("region {region} is moving to another shard")]
+    Moving { region: String },
+    #[error("the topic of command {record_id} is not valid")]
+    Topic { record_id: String },
+}
 
 /// The right of this node to change the jobs and to publish their commands.
 #[derive(Clone, Copy)]
 pub(super) struct JobTurn<'a> {
     pub(super) node: &'a Node,
-    number: u64,
-    /// The term of the meta group in which it was taken.
-    term: u64,
+    pub(super) lead: &'a Lead,
+    pub(super) number: u64,
 }
 
 /// The packet identifier is that of a will, whose id follows its region to another shard.
-fn once(key: &str) -> log::Once {
+fn once(record_id: &str) -> log::Once {
     log::Once {
-        client_id: format!("{JOB_ID_MARK}{key}"),
+        client_id: format!("{JOB_ID_MARK}{}", key_of::<CommandRecord>(record_id)),
         epoch: 0,
         packet_id: 0,
     }
 }
 
-/// The record with this key, if its publication is not confirmed.
-fn unconfirmed(known: &ClusterFacts, key: &str) -> Option<CommandRecord> {
-    (known.json::<CommandRecord>(key)).filter(|command| command.sending)
+/// The record with this id, if its publication is not confirmed.
+fn unconfirmed(records: Records<'_>, record_id: &str) -> Option<Arc<CommandRecord>> {
+    let command = records.get::<CommandRecord>(record_id);
+    command.filter(|command| command.sending)
 }
 
 impl<'a> JobTurn<'a> {
-    /// Takes a new turn, if this node leads the meta group. It then has the records of all earlier
-    /// turns.
-    pub(super) async fn take(node: &'a Node) -> Result<Self, String> {
-        let meta = &node.cluster.meta;
-        let term = meta.group().status().term;
-        let (number, entry) = {
-            let state = meta.lock();
-            let last = state.facts().numbers(facts::JOB_TURN).pop().unwrap_or(0);
+    /// Takes a new turn. This node then has the records of all earlier turns.
+    pub(super) async fn take(node: &'a Node, lead: &'a Lead) -> Result<Self, LeadError> {
+        let mut number = 0;
+        let mut plan = |meta: &MetaState| {
+            let last = meta.facts().numbers(facts::JOB_TURN).pop().unwrap_or(0);
             // The shards of a restored backup may know a later turn than its meta group.
-            let number = wall_ms().unsigned_abs().max(last + 1);
-            let entry = facts::put_numbers(facts::JOB_TURN, &[number]);
-            (number, replacing(&state, entry))
+            number = wall_ms().unsigned_abs().max(last + 1);
+            Some(facts::put_numbers(facts::JOB_TURN, &[number]))
         };
-        match meta.change_here(entry).await {
-            Ok(MetaReply::Done) => Ok(JobTurn { node, number, term }),
-            Ok(_) => Err("another leader has continued meanwhile".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+        lead.change(&mut plan).await?;
+        Ok(JobTurn { node, lead, number })
     }
 
-    /// Whether this node knows of no later leader.
-    pub(super) fn is_current(self) -> bool {
-        let meta = &self.node.cluster.meta;
-        meta.group().status().term == self.term
-            && meta.lock().facts().numbers(facts::JOB_TURN) == [self.number]
-    }
-
-    /// Makes the change that `plan` returns, unless its fact changes meanwhile: then `plan` is
-    /// called again. Returns whether there was a change to make.
+    /// [`Lead::change`] with a plan that reads records.
     pub(super) async fn change(
         self,
-        plan: impl Fn(&ClusterFacts) -> Option<log::MetaEntry>,
-    ) -> Result<bool, String> {
-        let meta = &self.node.cluster.meta;
-        for _ in 0..ATTEMPTS_MAX {
-            let entry = {
-                let state = meta.lock();
-                plan(state.facts()).map(|entry| replacing(&state, entry))
-            };
-            // After the plan, which must not follow from the records of a later turn.
-            if !self.is_current() {
-                return Err("another leader has continued meanwhile".to_owned());
-            }
-            let Some(entry) = entry else {
-                return Ok(false);
-            };
-            let reply = meta.change_here(entry).await;
-            if reply.map_err(|error| error.to_string())? != MetaReply::Overtaken {
-                return Ok(true);
-            }
-        }
-        Err("other changes came first each time".to_owned())
+        plan: impl Fn(Records<'_>) -> Option<log::MetaEntry> + Sync,
+    ) -> Result<bool, JobTurnError> {
+        let mut plan = |meta: &MetaState| plan(Records::new(meta, Scope::cluster()));
+        Ok(self.lead.change(&mut plan).await?)
     }
 
-    /// Publishes the message of the record `key` in `shard`.
+    /// Publishes the message of a command in `shard`.
     pub(super) async fn publish(
         self,
         shard: &Shard,
-        key: &str,
+        record_id: &str,
         message: &RoutedMessage,
-    ) -> Result<(), String> {
+    ) -> Result<(), JobTurnError> {
         let publish = log::Publish {
             message: Some(message.to_logged()),
-            once: Some(once(key)),
+            once: Some(once(record_id)),
             lead: None,
         };
         self.propose(shard, publish).await
@@ -120,64 +113,76 @@ impl<'a> JobTurn<'a> {
 
     /// Makes `shard` reject the publications of earlier turns. Its answers to this node then
     /// have all those that it has accepted.
-    async fn announce(self, shard: &Shard) -> Result<(), String> {
+    async fn announce(self, shard: &Shard) -> Result<(), JobTurnError> {
         self.propose(shard, log::Publish::default()).await
     }
 
-    async fn propose(self, shard: &Shard, mut publish: log::Publish) -> Result<(), String> {
+    async fn propose(self, shard: &Shard, mut publish: log::Publish) -> Result<(), JobTurnError> {
         publish.lead = Some(log::Lead {
             shard: META_GROUP.to_owned(),
             term: self.number,
         });
-        let reason = match shard.propose(Body::Publish(publish)).await {
-            Ok(Reply::Done | Reply::Duplicate) => return Ok(()),
-            Ok(Reply::Moved(_)) => "the region is moving to another shard".to_owned(),
-            Ok(_) => "another leader has continued meanwhile".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        Err(format!("shard {}: {reason}", shard.name))
+        let reply = shard.propose(Body::Publish(publish)).await;
+        let shard = shard.name.to_string();
+        match reply {
+            Ok(Reply::Done | Reply::Duplicate) => Ok(()),
+            Ok(Reply::Moved(_)) => Err(JobTurnError::Moved { shard }),
+            Ok(_) => Err(JobTurnError::Superseded { shard }),
+            Err(source) => Err(JobTurnError::Refused { shard, source }),
+        }
     }
 
-    /// Records that the command `key` is published.
-    pub(super) async fn confirm(self, key: &str) -> Result<(), String> {
-        let plan = |known: &ClusterFacts| {
-            let mut command = unconfirmed(known, key)?;
+    /// Records that a command is published.
+    pub(super) async fn confirm(self, record_id: &str) -> Result<(), JobTurnError> {
+        let plan = |records: Records<'_>| {
+            let mut command = Arc::unwrap_or_clone(unconfirmed(records, record_id)?);
             command.sending = false;
-            Some(facts::put_json(key, &command))
+            Some(put_entry(record_id, &command))
         };
         self.change(plan).await.map(drop)
     }
 
     /// Confirms a command of an earlier turn, or deletes its record if it was not published. Its
     /// device then waits again, so that the conditions of the job are checked anew.
-    pub(super) async fn settle(self, key: &str, command: &CommandRecord) -> Result<(), String> {
-        let (shards, id) = (&self.node.shards, once(key));
+    pub(super) async fn settle(
+        self,
+        record_id: &str,
+        command: &CommandRecord,
+    ) -> Result<(), JobTurnError> {
+        let (shards, id) = (&self.node.shards, once(record_id));
         // The id may be on its way to a shard that does not know the turn.
         if let Some(region) = moving_region(self.node) {
-            return Err(format!("region {region} is moving to another shard"));
+            return Err(JobTurnError::Moving { region });
         }
-        let topic = topic(&command.topic()).ok_or("the topic of a command is not valid")?;
+        let topic = topic(&command.topic()).ok_or_else(|| JobTurnError::Topic {
+            record_id: record_id.to_owned(),
+        })?;
         let shard = shards.get(shards.map().of_topic(&topic));
         self.announce(shard).await?;
         let query = v1::JobIdsQuery { id: Some(id) };
-        let answers = ask_all(self.node, &query).await;
-        let answers = answers.map_err(|failure| failure.to_string())?;
+        let answers = ask_all(self.node, &query).await?;
         let has_id = answers.iter().any(|(_, answer)| !answer.ids.is_empty());
         if has_id || command.delivered_ts.is_some() {
-            return self.confirm(key).await;
+            return self.confirm(record_id).await;
         }
-        let plan = |known: &ClusterFacts| unconfirmed(known, key).map(|_| facts::delete(key));
+        let plan = |records: Records<'_>| {
+            unconfirmed(records, record_id).map(|_| delete_entry::<CommandRecord>(record_id))
+        };
         self.change(plan).await.map(drop)
     }
 
     /// Deletes the ids in `shard` whose commands are confirmed or deleted.
-    pub(super) async fn release_ids(self, shard: &Shard) -> Result<(), String> {
+    pub(super) async fn release_ids(self, shard: &Shard) -> Result<(), JobTurnError> {
         let held = ask(self.node, shard, &v1::JobIdsQuery { id: None }).await;
-        let held = held.map_err(|failure| format!("shard {}: {failure}", shard.name))?;
+        let held = held.map_err(|source| JobTurnError::Unread {
+            shard: shard.name.to_string(),
+            source,
+        })?;
         let mut ids = held.ids;
         ids.retain(|id| {
             let key = id.client_id.trim_start_matches(JOB_ID_MARK);
-            unconfirmed(self.node.cluster.meta.lock().facts(), key).is_none()
+            let read = |records: Records<'_>| unconfirmed(records, id_in_key(key)?);
+            self.node.records(Scope::cluster(), read).is_none()
         });
         if ids.is_empty() {
             return Ok(());
@@ -189,6 +194,9 @@ impl<'a> JobTurn<'a> {
             releases.push(shard.propose(Body::Release(log::Release { once: Some(id) })));
         }
         let released = futures::future::try_join_all(releases).await;
-        (released.map(drop)).map_err(|error| format!("shard {}: {error}", shard.name))
+        released.map(drop).map_err(|source| JobTurnError::Refused {
+            shard: shard.name.to_string(),
+            source,
+        })
     }
 }

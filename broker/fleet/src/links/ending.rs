@@ -2,20 +2,22 @@
 //!
 //! Each request checks both, so a link ends at once on every node. Each node also writes the
 //! arrivals into the links, because the history may be shorter than a link, and deletes the links
-//! whose time is over. The leader alone would not do: release 0.3 does it only with an API.
+//! whose time is over. That is no duty of the leader: an arrival without a new fix may be known
+//! only to the node that saw it, and a leader of release 0.3 sweeps only if it has an API.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
 use meridian_geo_engine::{AlertKind, DeviceView};
 use meridian_node::node::Node;
 use meridian_queries::device_states;
 use meridian_queries::history::{self, EventOrder, HistoryRequest, StoredEvents, TimeRange};
-use meridian_shard::{MetaState, facts, log};
+use meridian_shard::log;
 
-use super::CustomerLinkError;
+use super::error::{ArrivalError, CustomerLinkError};
 use super::stored::{self, StoredLink};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -31,12 +33,12 @@ pub struct ArrivalSearches(parking_lot::Mutex<HashMap<String, (i64, Option<i64>)
 
 /// When the device has arrived. `device` must have been read before the call: its position is then
 /// one from before the arrival if the result is `None`.
-pub async fn arrival_ms(
+pub(super) async fn arrival_ms(
     node: &Arc<Node>,
     searches: &ArrivalSearches,
     link: &StoredLink,
     device: Option<&DeviceView>,
-) -> Result<Option<i64>, CustomerLinkError> {
+) -> Result<Option<i64>, ArrivalError> {
     let (None, Some(fence), Some(device)) = (link.arrived_ms, &link.fence, device) else {
         return Ok(link.arrived_ms);
     };
@@ -59,7 +61,7 @@ async fn first_entry_ms(
     node: &Arc<Node>,
     link: &StoredLink,
     fence: &str,
-) -> Result<Option<i64>, CustomerLinkError> {
+) -> Result<Option<i64>, ArrivalError> {
     let keys = node.cluster.agreed.device_keys();
     let (key, fence) = (link.device_key.clone(), fence.to_owned());
     let pick = move |event: &log::Event| {
@@ -90,19 +92,19 @@ async fn first_entry_ms(
             (found, _) => return Ok(found.copied()),
         }
     }
-    Err(CustomerLinkError::SearchTooLong)
+    Err(ArrivalError::SearchTooLong)
 }
 
 /// Runs for ever, and ends the links for customers that are due.
 pub(super) async fn sweep(node: Arc<Node>, searches: Arc<ArrivalSearches>) {
     loop {
-        tokio::time::sleep(SWEEP_INTERVAL).await;
+        runtime::sleep(SWEEP_INTERVAL).await;
         // Late positions may have added an arrival without a newer fix, so only arrivals are kept.
         let is_kept = |id: &String, (_, arrived_ms): &mut (i64, Option<i64>)| {
-            arrived_ms.is_some() && stored::by_id(&node, id).is_some()
+            arrived_ms.is_some() && stored::all(&node).get(id).is_some()
         };
         searches.0.lock().retain(is_kept);
-        for link in stored::all(&node) {
+        for link in stored::all(&node).list() {
             if let Err(error) = end_if_due(&node, &searches, &link).await {
                 let link = link.id();
                 tracing::debug!(link, %error, "Could not end a customer link yet");
@@ -118,7 +120,8 @@ async fn end_if_due(
 ) -> Result<(), CustomerLinkError> {
     let now_ms = wall_ms();
     if link.until_ms <= now_ms {
-        return stored::remove(node, link).await;
+        stored::all(node).remove(link.id()).await?;
+        return Ok(());
     }
     if link.fence.is_none() || link.arrived_ms.is_some() {
         return Ok(());
@@ -128,18 +131,14 @@ async fn end_if_due(
     if arrived_ms == link.arrived_ms {
         return Ok(());
     }
-    let ended = StoredLink {
-        arrived_ms,
-        until_ms: link.until_ms.min(now_ms + ARRIVED_SHOWN_MS),
-        ..link.clone()
+    // Meanwhile, another node may have ended the link.
+    let ended = |known: &StoredLink| {
+        known.arrived_ms.is_none().then(|| StoredLink {
+            arrived_ms,
+            until_ms: known.until_ms.min(now_ms + ARRIVED_SHOWN_MS),
+            ..known.clone()
+        })
     };
-    let key = link.key();
-    // Meanwhile, a user may have revoked the link, or another node may have ended it.
-    let plan = |meta: &MetaState| {
-        let known: Option<StoredLink> = meta.facts().json(&key);
-        let open = known.filter(|known| known.arrived_ms.is_none());
-        open.map(|_| facts::put_json(&key, &ended)).ok_or(())
-    };
-    let saved = node.cluster.meta.update(plan).await.map(drop);
-    saved.map_err(CustomerLinkError::Unchanged)
+    stored::all(node).update(link.id(), ended).await?;
+    Ok(())
 }

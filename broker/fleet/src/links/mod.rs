@@ -1,38 +1,20 @@
 //! Links for customers: each shows the present position of one device, without a sign-in.
 //!
-//! `dispatcher ─► stored ─► ending ─► customer`.
+//! `operations ─► stored ─► ending ─► customer`.
 
+mod customer;
 pub mod ending;
+mod error;
+mod operations;
 pub mod stored;
 
 use std::sync::Arc;
 
+pub use customer::{OpenLinkError, OpenedLink, open};
 use ending::ArrivalSearches;
-use meridian_base::operation_error::{OperationError, OperationErrorKind};
-use meridian_core::shards::CommandRefusal;
+pub use error::{ArrivalError, CustomerLinkError};
 use meridian_node::node::Node;
-use meridian_queries::history::HistoryQueryError;
-use meridian_queries::questions::QueryFailure;
-
-/// Why a link was not changed, or why it is unknown whether the link has ended.
-#[derive(Debug, thiserror::Error)]
-pub enum CustomerLinkError {
-    #[error("the cluster could not change a customer link ({0}): try again")]
-    Unchanged(#[source] CommandRefusal),
-    #[error(transparent)]
-    Device(#[from] QueryFailure),
-    #[error(transparent)]
-    History(#[from] HistoryQueryError),
-    /// The event logs have too many events for one search.
-    #[error("the history is not ready: try again later")]
-    SearchTooLong,
-}
-
-impl OperationError for CustomerLinkError {
-    fn kind(&self) -> OperationErrorKind {
-        OperationErrorKind::Unavailable
-    }
-}
+pub use operations::{AddedLink, CustomerLinkRequest, add, list, revoke};
 
 /// Ends the links that are due, until the node stops. Requests share the returned searches.
 pub fn start(node: &Arc<Node>) -> Arc<ArrivalSearches> {

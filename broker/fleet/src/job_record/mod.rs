@@ -1,45 +1,51 @@
 //! A job as the meta group keeps it.
+//!
+//! It lies below both `jobs` and `commands`, which finds the commands to a device by the jobs.
 
-use meridian_auth::{Tenant, VisibleRegions};
+mod target;
+
+use std::sync::Arc;
+
+use meridian_auth::{RecordOwner, Scope, VisibleRegions};
 use meridian_base::clock::wall_ms;
+use meridian_cluster::table::{RoomLimit, TableRecord};
 use meridian_node::node::Node;
-use meridian_shard::facts::{self, ClusterFacts};
+use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
+pub use target::{JobTarget, JobTargetError};
 use utoipa::ToSchema;
-
-use super::target::JobTarget;
 
 /// A job. Times are epoch milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct JobRecord {
     /// Later jobs have higher ids. It is also the id of the command of each device.
     pub id: String,
-    pub name: String,
-    pub payload: String,
+    pub(crate) name: String,
+    pub(crate) payload: String,
     /// The user that added it; null if the API asked for no sign-in.
     #[schema(required)]
-    pub by: Option<String>,
+    pub(crate) by: Option<String>,
     /// The tenant of that user; absent for a job of the provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub tenant: Option<String>,
+    pub(crate) tenant: Option<String>,
     /// Only devices in these regions get the command; null for all regions.
     #[schema(value_type = Option<Vec<String>>, required)]
-    pub regions: VisibleRegions,
+    pub(crate) regions: VisibleRegions,
     /// Null for a list of devices.
     #[schema(required)]
-    pub target: Option<JobTarget>,
-    pub include_later: bool,
-    pub only_while: Vec<JobCondition>,
-    pub wait_for_connection: bool,
-    pub created_ts: i64,
+    pub(crate) target: Option<JobTarget>,
+    pub(crate) include_later: bool,
+    pub(crate) only_while: Vec<JobCondition>,
+    pub(crate) wait_for_connection: bool,
+    pub(crate) created_ts: i64,
     /// From this time on, nothing is sent.
-    pub expires_ts: i64,
+    pub(crate) expires_ts: i64,
     /// Time at which the command had been sent to all devices.
     #[schema(required)]
-    pub completed_ts: Option<i64>,
+    pub(crate) completed_ts: Option<i64>,
     #[schema(required)]
-    pub cancelled_ts: Option<i64>,
+    pub(crate) cancelled_ts: Option<i64>,
 }
 
 /// A state in which a device must be when its command is sent. `inside`: it is in the target.
@@ -61,24 +67,25 @@ pub enum JobState {
     Cancelled,
 }
 
+impl TableRecord for JobRecord {
+    const PREFIX: &'static str = facts::JOB;
+    const NOUN: &'static str = "job";
+    /// The room of a job depends on its devices: see `jobs::room`.
+    const LIMITS: &'static [RoomLimit] = &[];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::Regions {
+            tenant: self.tenant.as_deref(),
+            regions: self.regions.clone(),
+        }
+    }
+}
+
 impl JobRecord {
-    pub fn key(id: &str) -> String {
-        format!("{}{id}", facts::JOB)
-    }
-
-    pub fn get(known: &ClusterFacts, id: &str) -> Option<Self> {
-        known.json(&Self::key(id))
-    }
-
-    /// All jobs, oldest first.
-    pub fn all(node: &Node) -> Vec<Self> {
-        node.cluster.meta.lock().facts().json_below(facts::JOB)
-    }
-
     /// The jobs that send commands, oldest first.
-    pub(super) fn running(node: &Node) -> Vec<Self> {
-        let mut jobs = Self::all(node);
-        jobs.retain(Self::is_running);
+    pub(crate) fn running(node: &Node) -> Vec<Arc<Self>> {
+        let mut jobs = node.table::<Self>(Scope::cluster()).list();
+        jobs.retain(|job| job.is_running());
         jobs
     }
 
@@ -96,23 +103,12 @@ impl JobRecord {
     }
 
     /// Whether the job may send its command into `region` now.
-    pub(super) fn reaches(&self, node: &Node, region: &str) -> bool {
+    pub(crate) fn reaches(&self, node: &Node, region: &str) -> bool {
         let is_allowed = |name: &str| {
             let tenant = node.broker.auth.cluster().tenant(name);
             tenant.is_some_and(|tenant| tenant.is_active() && tenant.has_region(region))
         };
         self.regions.has(region) && self.tenant.as_deref().is_none_or(is_allowed)
-    }
-
-    /// Whether a caller sees the job: it has all regions of the job, and is in no other tenant.
-    pub fn is_seen_by(&self, tenant: Option<&Tenant>, seen: &VisibleRegions) -> bool {
-        if tenant.is_some_and(|tenant| self.tenant.as_deref() != Some(&*tenant.name)) {
-            return false;
-        }
-        match self.regions.names() {
-            Some(own) => own.iter().all(|region| seen.has(region)),
-            None => seen.names().is_none(),
-        }
     }
 }
 

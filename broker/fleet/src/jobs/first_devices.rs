@@ -1,0 +1,127 @@
+//! Finds the devices with which a job begins: the listed ones, or those that are in its target now.
+
+use std::collections::BTreeSet;
+
+use meridian_auth::VisibleRegions;
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_node::node::Node;
+use meridian_queries::device_keys::{DeviceKeyError, KeySearch};
+use meridian_queries::device_states::DeviceStates;
+use meridian_queries::fences::is_seen;
+use meridian_queries::questions::QueryFailure;
+
+use super::roster::{DEVICES_MAX, ID_BYTES_MAX};
+use super::target::TargetSearch;
+use crate::job_record::JobTarget;
+
+/// Names of devices for which the shards are asked at a time.
+const LOOKUPS_MAX: usize = 200;
+
+/// Why the devices of a job were not found. `field` points into the request.
+#[derive(Debug, thiserror::Error)]
+pub enum JobDevicesError {
+    #[error("has more than {DEVICES_MAX} devices: divide it among several jobs")]
+    TooMany { field: &'static str },
+    #[error("there is no fence {id}")]
+    UnknownFence { id: String },
+    #[error("the fence was removed")]
+    RemovedFence,
+    #[error("no device \"{device}\"")]
+    UnknownDevice { field: String, device: String },
+    #[error("exists in several regions: name one in regions")]
+    InSeveralRegions { field: String },
+    #[error("has more than {ID_BYTES_MAX} bytes: send it a single command")]
+    LongId { field: String },
+    #[error(transparent)]
+    Query(#[from] QueryFailure),
+}
+
+impl OperationError for JobDevicesError {
+    fn kind(&self) -> OperationErrorKind {
+        match self {
+            Self::TooMany { .. } | Self::InSeveralRegions { .. } | Self::LongId { .. } => {
+                OperationErrorKind::Invalid
+            }
+            Self::UnknownFence { .. } | Self::RemovedFence | Self::UnknownDevice { .. } => {
+                OperationErrorKind::NotFound
+            }
+            Self::Query(error) => error.kind(),
+        }
+    }
+
+    fn field(&self) -> Option<&str> {
+        match self {
+            Self::TooMany { field } => Some(field),
+            Self::UnknownFence { .. } | Self::RemovedFence => Some("/target/fence"),
+            Self::UnknownDevice { field, .. }
+            | Self::InSeveralRegions { field }
+            | Self::LongId { field } => Some(field),
+            Self::Query(_) => None,
+        }
+    }
+}
+
+/// The keys of the devices of `regions` that are in the target now, sorted.
+pub(super) async fn in_target(
+    node: &Node,
+    regions: &VisibleRegions,
+    target: &JobTarget,
+) -> Result<Vec<String>, JobDevicesError> {
+    if let Some(id) = &target.fence {
+        let meta = node.cluster.meta.lock();
+        let fence = meta.fences().get(id);
+        // The answer must not tell that a fence of other regions exists.
+        if !fence.is_some_and(|(_, fence)| is_seen(fence, regions)) {
+            return Err(JobDevicesError::UnknownFence { id: id.clone() });
+        }
+    }
+    let search = TargetSearch::new(node, target, regions).ok_or(JobDevicesError::RemovedFence)?;
+    let has_short_id = |key: &str| key.len() <= ID_BYTES_MAX;
+    let is_any = |_: &str, _: &DeviceStates| true;
+    let found = search.find(DEVICES_MAX + 1, has_short_id, is_any).await?;
+    match found.len() {
+        0..=DEVICES_MAX => Ok(found),
+        _ => Err(JobDevicesError::TooMany { field: "/target" }),
+    }
+}
+
+/// The keys of the devices with these names in `regions`, sorted.
+pub(super) async fn listed(
+    node: &Node,
+    regions: &VisibleRegions,
+    names: &[String],
+) -> Result<Vec<String>, JobDevicesError> {
+    if names.len() > DEVICES_MAX {
+        return Err(JobDevicesError::TooMany { field: "/devices" });
+    }
+    let search = KeySearch::new(node, regions, None).await?;
+    let (mut keys, mut states) = (BTreeSet::new(), DeviceStates::default());
+    for (at, device) in names.iter().enumerate() {
+        if at.is_multiple_of(LOOKUPS_MAX) {
+            let mut possible = Vec::new();
+            for name in names[at..].iter().take(LOOKUPS_MAX) {
+                possible.extend(search.possible(name));
+            }
+            states = DeviceStates::read(node, &possible).await?;
+        }
+        let found = search.key(device, &states).and_then(|key| {
+            let view = states.view(&key).filter(|view| regions.has(&view.region));
+            view.map(|_| key)
+                .ok_or_else(|| DeviceKeyError::Unknown(device.clone()))
+        });
+        let field = format!("/devices/{at}");
+        let key = match found {
+            Ok(key) if key.len() <= ID_BYTES_MAX => Ok(key),
+            Ok(_) => Err(JobDevicesError::LongId { field }),
+            Err(DeviceKeyError::Unknown(device)) => {
+                Err(JobDevicesError::UnknownDevice { field, device })
+            }
+            Err(DeviceKeyError::InSeveralRegions { .. }) => {
+                Err(JobDevicesError::InSeveralRegions { field })
+            }
+        };
+        keys.insert(key?);
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(keys.into_iter().collect())
+}

@@ -1,0 +1,150 @@
+//! Adds, lists and cancels the jobs of a scope.
+
+use std::sync::Arc;
+
+use meridian_auth::Scope;
+use meridian_base::clock::wall_ms;
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_cluster::table::TableError;
+use meridian_core::shards::CommandRefusal;
+use meridian_node::catch_up::{NoMetaLeader, catch_up};
+use meridian_node::node::Node;
+
+use super::first_devices::{self, JobDevicesError};
+use super::request::{NewJob, NewJobError};
+use super::room::{self, JobRoomError, JobSize};
+use super::roster;
+use super::round::lagging_shards;
+use crate::commands::IdSuffix;
+use crate::job_record::JobRecord;
+
+/// Why a job was not found, added or cancelled.
+#[derive(Debug, thiserror::Error)]
+pub enum JobError {
+    #[error("there is no job {id}")]
+    Unknown { id: String },
+    #[error("job {id} has ended already")]
+    Ended { id: String },
+    #[error(transparent)]
+    Request(#[from] NewJobError),
+    #[error(transparent)]
+    Devices(#[from] JobDevicesError),
+    #[error(transparent)]
+    Room(#[from] JobRoomError),
+    #[error(transparent)]
+    NoLeader(#[from] NoMetaLeader),
+    #[error(transparent)]
+    Table(#[from] TableError),
+    #[error(
+        "this node lacks the newest positions of shard {shard}, so no job was added: try again"
+    )]
+    Lagging { shard: String },
+    /// The same for a tenant, because the name of the shard may be that of another's region.
+    #[error("the cluster cannot complete the request now: repeat it later")]
+    LaggingForTenant,
+    #[error(
+        "it is unknown whether job {id} was added ({source}): look for it before you repeat it"
+    )]
+    MayBeAdded { id: String, source: CommandRefusal },
+    #[error("job {id} may still run ({source}): try again")]
+    MayStillRun { id: String, source: CommandRefusal },
+}
+
+impl OperationError for JobError {
+    fn kind(&self) -> OperationErrorKind {
+        match self {
+            Self::Unknown { .. } => OperationErrorKind::NotFound,
+            Self::Ended { .. } | Self::Room(_) => OperationErrorKind::Conflict,
+            Self::Request(error) => error.kind(),
+            Self::Devices(error) => error.kind(),
+            Self::Table(error) => error.kind(),
+            Self::NoLeader(_)
+            | Self::Lagging { .. }
+            | Self::LaggingForTenant
+            | Self::MayBeAdded { .. }
+            | Self::MayStillRun { .. } => OperationErrorKind::Unavailable,
+        }
+    }
+
+    fn field(&self) -> Option<&str> {
+        match self {
+            Self::Request(error) => error.field(),
+            Self::Devices(error) => error.field(),
+            _ => None,
+        }
+    }
+}
+
+/// The jobs, oldest first.
+pub fn list(node: &Node, scope: &Scope) -> Vec<Arc<JobRecord>> {
+    node.table(scope).list()
+}
+
+pub fn get(node: &Node, scope: &Scope, id: &str) -> Result<Arc<JobRecord>, JobError> {
+    let job = node.table(scope).get(id);
+    job.ok_or_else(|| JobError::Unknown { id: id.to_owned() })
+}
+
+/// Adds a job. A fence in its target has its whole id.
+pub async fn add(
+    node: &Node,
+    scope: &Scope,
+    new: NewJob,
+    suffix: IdSuffix,
+) -> Result<Arc<JobRecord>, JobError> {
+    let job = new.record(scope, node.broker.dispatch.clocks.message_ms(), suffix)?;
+    catch_up(node).await?;
+    if let Some(shard) = lagging_shards(node).await.first() {
+        let shard = shard.name.to_string();
+        return Err(match scope.tenant() {
+            Some(_) => JobError::LaggingForTenant,
+            None => JobError::Lagging { shard },
+        });
+    }
+    let devices = match &job.target {
+        Some(target) => first_devices::in_target(node, &job.regions, target).await?,
+        None => first_devices::listed(node, &job.regions, &new.devices.unwrap_or_default()).await?,
+    };
+    let all = node.table::<JobRecord>(Scope::cluster());
+    for id in room::displaced(sizes(node), job.tenant.as_deref(), devices.len())? {
+        all.remove(&id).await?;
+    }
+    let id = job.id.clone();
+    // The job comes last, so that it never runs with only some of its devices.
+    roster::create(node, &id, &devices).await?;
+    match node.table(scope).insert_new(&id, job).await {
+        Err(TableError::Refused { source, .. }) => Err(JobError::MayBeAdded { id, source }),
+        added => Ok(added?),
+    }
+}
+
+fn sizes(node: &Node) -> Vec<JobSize> {
+    node.records(Scope::cluster(), |all| {
+        let sizes = all.below::<JobRecord>("").map(|(id, job)| JobSize {
+            id: id.to_owned(),
+            tenant: job.tenant.clone(),
+            devices: roster::count(all, id),
+            is_running: job.is_running(),
+        });
+        sizes.collect()
+    })
+}
+
+/// Cancels a job. A repeated call succeeds, and keeps the time of the first one.
+pub async fn cancel(node: &Node, scope: &Scope, id: &str) -> Result<Arc<JobRecord>, JobError> {
+    catch_up(node).await?;
+    let cancelled = |job: &JobRecord| {
+        job.is_running().then(|| JobRecord {
+            cancelled_ts: Some(wall_ms()),
+            ..job.clone()
+        })
+    };
+    let id = id.to_owned();
+    match node.table(scope).update(&id, cancelled).await {
+        Ok(Some(job)) if job.cancelled_ts.is_some() => Ok(job),
+        Ok(Some(_)) => Err(JobError::Ended { id }),
+        Ok(None) => Err(JobError::Unknown { id }),
+        Err(TableError::Refused { source, .. }) => Err(JobError::MayStillRun { id, source }),
+        Err(error) => Err(error.into()),
+    }
+}
