@@ -51,15 +51,15 @@ pub struct ConnectionReport {
 pub struct BacklogReport {
     /// Messages that wait on this node for the connection: not read by the client, or not
     /// acknowledged. The queue of a persistent session is not included.
-    waiting_messages: u64,
+    pub waiting_messages: u64,
     /// Bytes of the waiting messages in memory, and of data that the client has not read from its
     /// socket.
-    waiting_bytes: u64,
+    pub waiting_bytes: u64,
     /// Time since the last moment without waiting messages; null if none waits.
     #[schema(required)]
-    behind_ms: Option<u64>,
+    pub behind_ms: Option<u64>,
     /// Messages that were dropped on this connection because too many waited.
-    dropped: u64,
+    pub dropped: u64,
 }
 
 impl From<BacklogSnapshot> for BacklogReport {

@@ -119,7 +119,7 @@ pub use seeds::run as run_seeds;
 pub use settings::adopt_settings;
 pub use sink_topics::adopt_sink_topics;
 pub use standby::{NotPromoted, Restart, promotion_marker, run as run_standby};
-pub use status::{own_report, own_status, probe, replica_report};
+pub use status::{ask_status, own_report, replica_report};
 pub use succession::Succession;
 pub use successors::hand_over_leads;
 pub use survey::{Beginning, Survey};

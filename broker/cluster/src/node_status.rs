@@ -61,29 +61,21 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A report with all members of release 0.3.
-    const REPORT: &str = r#"{
-        "id": 2, "version": "0.1.0", "uptime_s": 9, "boot": 1, "connections": 0,
-        "messages_received": 0, "messages_sent": 0, "waiting_for": [], "not_ready": null,
-        "problems": [{"code": "witness", "reason": "it is silent", "next_step": "start it"}],
-        "one_way": [{"from": 3, "to": 2, "reason": "no route", "next_step": "open the port"}],
-        "certificates": [{"listener": "mqtts", "file": "a", "expires_in_s": 5, "warning": null}],
-        "connected_to": [1], "hears": [1], "regions_unrouted": [], "regions_not_configured": [],
-        "regions_only_configured": [], "settings_differ": [], "settings_unusable": [],
-        "configured_id": 2, "accepted": true, "cluster_id": "", "standby_lag_s": null,
-        "disk": {"level": "low", "free_bytes": 9, "min_free_bytes": 10, "slow": false,
-                 "flush_ms": 1.5},
-        "groups": [{"group": "meta", "has_replica": true, "leader": 1, "term": 1, "joint": false,
-                    "voters": {"1": "n:1"}, "learners": {"2": "n:2"}, "last_index": 8,
-                    "applied_index": 7}],
-        "known_copies": "all", "replicas": 1, "replicas_gaining": [], "replicas_dropping": [],
-        "load": [{"shard": "hel", "fixes_per_s": 0.5, "bytes_per_s": 2.0, "devices": 1,
-                  "regions": {}}]
-    }"#;
+    /// The report that node 2 of a cluster of release 0.3 has sent.
+    fn recorded_report() -> String {
+        let nodes = include_str!("../../../testdata/released/7bad9524/nodes.json");
+        let mut node = nodes.parse::<Value>().unwrap()["data"][1].take();
+        let added_by_api = "up address zone draining leaving standby copies heard_ms_ago shards";
+        for member in added_by_api.split(' ') {
+            node.as_object_mut().unwrap().remove(member);
+        }
+        node.to_string()
+    }
 
     /// The status of node 2, whose only group is led by node 1, after a change.
     pub(crate) fn member(change: impl FnOnce(&mut NodeReport)) -> NodeStatus {
-        let mut report = serde_json::from_str(REPORT).unwrap();
+        let mut report: NodeReport = serde_json::from_str(&recorded_report()).unwrap();
+        report.groups.truncate(1);
         change(&mut report);
         NodeStatus::Member(Box::new(report))
     }
@@ -100,7 +92,7 @@ pub(super) mod tests {
     #[test]
     fn each_kind_of_status_of_release_0_3_is_read_and_written_unchanged() {
         for text in [
-            REPORT,
+            recorded_report().as_str(),
             r#"{"founds": true, "lost_data": false}"#,
             r#"{"founds": false, "lost_data": true, "waits": {"reason": "a", "next_step": "b"}}"#,
             r#"{"id": 2, "cluster_id": "a", "replaced_by": null}"#,
@@ -113,7 +105,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_report_that_cannot_be_read_is_no_other_kind_of_status() {
-        let renamed = REPORT.replace("last_index", "last");
+        let renamed = recorded_report().replace("last_index", "last");
         assert!(serde_json::from_str::<NodeStatus>(&renamed).is_err());
     }
 }

@@ -5,6 +5,8 @@ use meridian_core::impl_call;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_shard::{MetaReply, log};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::clients::NodeClients;
 use super::node_report::NodeReport;
@@ -22,6 +24,19 @@ impl_call!(StatusCall, |_| Status(v1::Status {}) => Status as json(NodeStatus));
 #[derive(Debug, Clone, Copy)]
 pub struct ReportCall;
 impl_call!(ReportCall, |_| Status(v1::Status {}) => Status as json(NodeReport));
+
+/// Asks any node for its status, and also keeps the members that only a newer release has.
+pub(super) struct WholeStatusCall;
+impl_call!(WholeStatusCall, |_| Status(v1::Status {}) => Status as json(WholeStatus));
+
+/// A status as the node has sent it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WholeStatus {
+    /// `None` if the node has no data.
+    pub(super) id: Option<NodeId>,
+    #[serde(flatten)]
+    pub(super) members: Value,
+}
 
 /// Asks for the connections of some clients to a node.
 #[derive(Debug, Clone)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_base::problems::Remedy;
 use meridian_base::runtime;
 use meridian_core::call::{CallError, call_address};
 use meridian_proto::NodeId;
@@ -14,7 +15,7 @@ use super::links::Links;
 use super::member::Member;
 use super::node_report::{DiskReport, GroupReport, NodeReport, ReplicaReport};
 use super::node_status::NodeStatus;
-use super::requests::StatusCall;
+use super::requests::WholeStatusCall;
 use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
 
 /// Returns the status of this node and its groups, as it sees them.
@@ -76,12 +77,6 @@ pub fn own_report(node: &Member) -> NodeReport {
     }
 }
 
-/// Returns [`own_report`] as JSON.
-#[must_use]
-pub fn own_status(node: &Member) -> Value {
-    json!(own_report(node))
-}
-
 fn groups(node: &Member) -> Vec<GroupReport> {
     let meta = GroupReport {
         group: META_GROUP.to_owned(),
@@ -125,21 +120,35 @@ fn differing_keys(node: &Member) -> Vec<String> {
     keys.into_iter().map(String::from).collect()
 }
 
-/// Asks a member for its status over a connection of its own. If that fails, the reason and the
-/// next step are in `unreachable`.
-pub async fn probe(links: &Links, id: NodeId, timeout: Duration) -> Value {
+/// Asks another member for its status. The status is JSON without the member `id`, because a node
+/// of a newer release may report more than a [`NodeReport`] holds.
+///
+/// # Errors
+/// The reason why the member does not answer, and the next step.
+pub async fn ask_status(node: &Member, id: NodeId, timeout: Duration) -> Result<Value, Remedy> {
+    match node.groups.peers.call(id, WholeStatusCall, timeout).await {
+        Ok(status) if status.id == Some(id) => Ok(status.members),
+        _ => probe(&node.links, id, timeout).await,
+    }
+}
+
+/// Asks over a new connection, whose failure shows why the member does not answer.
+async fn probe(links: &Links, id: NodeId, timeout: Duration) -> Result<Value, Remedy> {
     let address = (links.groups.meta.lock().nodes().get(&id)).map(|member| member.address.clone());
     let Some(address) = address else {
-        return json!({ "id": id });
+        // The node has left the cluster meanwhile.
+        return Ok(json!({}));
     };
-    let reason = match call_address(&links.groups.transport, &address, StatusCall, timeout).await {
-        Ok(NodeStatus::New { waits, .. }) => {
-            return json!({ "id": id, "unreachable": without_data(waits.as_ref()) });
-        }
-        Ok(status) => match status.id() {
-            Some(found) if found == id => return json!(status),
+    let asked = call_address(&links.groups.transport, &address, WholeStatusCall, timeout);
+    let reason = match asked.await {
+        Ok(status) => match status.id {
+            Some(found) if found == id => return Ok(status.members),
             Some(found) => format!("{address}: the address belongs to node {found}"),
-            None => return json!({ "id": id, "unreachable": without_data(None) }),
+            None => match serde_json::from_value(status.members) {
+                Ok(NodeStatus::New { waits, .. }) => return Err(without_data(waits.as_ref())),
+                Ok(_) => return Err(without_data(None)),
+                Err(_) => CallError::Unexpected.reason_at(&address),
+            },
         },
         Err(CallError::Refused(refusal)) => refusal.reason,
         Err(error) => error.reason_at(&address),
@@ -147,14 +156,16 @@ pub async fn probe(links: &Links, id: NodeId, timeout: Duration) -> Value {
     let cause = UnreachableCause::of(&reason);
     let peers = links.groups.transport.peers();
     let peer = peers.iter().find(|peer| peer.node == id);
-    let unreachable = match peer.and_then(|peer| links.one_way_link(peer)) {
-        Some(link) => {
-            json!({ "code": "one_way", "reason": link.reason(), "next_step": ONE_WAY_STEP })
-        }
-        None => {
-            let reason = cause.explain(links.groups.id, id, &reason);
-            json!({ "code": cause.code(), "reason": reason, "next_step": cause.next_step() })
-        }
-    };
-    json!({ "id": id, "unreachable": unreachable })
+    Err(match peer.and_then(|peer| links.one_way_link(peer)) {
+        Some(link) => Remedy {
+            code: "one_way".to_owned(),
+            reason: link.reason(),
+            next_step: ONE_WAY_STEP.to_owned(),
+        },
+        None => Remedy {
+            code: cause.code().to_owned(),
+            reason: cause.explain(links.groups.id, id, &reason),
+            next_step: cause.next_step().to_owned(),
+        },
+    })
 }

@@ -3,10 +3,10 @@
 //! The node that is refused and the nodes that refuse it both use these texts, so they name nodes
 //! by their numbers.
 
+use meridian_base::problems::Remedy;
 use meridian_core::call::CallError;
 use meridian_proto::NodeId;
 use meridian_raft::DIALLED_ITSELF;
-use serde_json::{Value, json};
 
 use super::node_status::WaitReport;
 use super::requests::STARTING;
@@ -210,13 +210,15 @@ pub(super) fn finds_no_node(error: &CallError, address: &str) -> bool {
 }
 
 /// Describes a node that has no data and is in no cluster. Once it `waits`, it reports the reason.
-pub(super) fn without_data(waits: Option<&WaitReport>) -> Value {
+pub(super) fn without_data(waits: Option<&WaitReport>) -> Remedy {
     let cause = UnreachableCause::Starting;
-    json!({
-        "code": cause.code(),
-        "reason": waits.map_or(STARTING, |waits| &waits.reason),
-        "next_step": waits.map_or(cause.next_step(), |waits| &waits.next_step),
-    })
+    Remedy {
+        code: cause.code().to_owned(),
+        reason: waits.map_or(STARTING, |waits| &waits.reason).to_owned(),
+        next_step: waits
+            .map_or(cause.next_step(), |waits| &waits.next_step)
+            .to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -231,14 +233,10 @@ mod tests {
         };
         let result = without_data(Some(&waits));
         assert_eq!(
-            (&result["code"], &result["reason"], &result["next_step"]),
-            (
-                &"starting".into(),
-                &"n:1 is silent".into(),
-                &"start n:1".into()
-            )
+            [result.code, result.reason, result.next_step],
+            ["starting", "n:1 is silent", "start n:1"]
         );
-        assert_eq!(without_data(None)["reason"], STARTING);
+        assert_eq!(without_data(None).reason, STARTING);
     }
 
     #[test]

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use meridian_auth::Scope;
 use meridian_base::audit::Entry;
+use meridian_core::call::AuditCall;
 use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{TenantAudit, reply, request};
+use meridian_proto::cluster::v1::TenantAudit;
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -62,44 +65,49 @@ pub(crate) async fn list(
 ) -> Result<Json<AuditAnswer>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let since_ms = parameters.since()?;
-    let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
-    let own = json!(match tenant {
-        Some(tenant) => api.node.cluster.audit.newest_of(tenant, limit),
-        None => api.node.cluster.audit.newest(limit),
-    });
-    let mut changes: Vec<Value> = own.as_array().cloned().unwrap_or_default();
-    let peers = &api.node.broker.dispatch.peers;
-    let others = peers.others();
-    let asked = others.iter().map(|node| async move {
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        let request = match tenant.map(str::to_owned) {
-            Some(tenant) => request::Body::TenantAudit(TenantAudit { tenant, limit }),
-            None => request::Body::Audit(limit),
-        };
-        let answer = match peers.ask(*node, request, ANSWER_TIMEOUT).await {
-            Ok(reply::Body::Audit(text)) => serde_json::from_slice(&text).ok(),
-            // An unreachable node, or one of an earlier release.
-            _ => None,
-        };
-        answer.ok_or(*node)
-    });
-    let mut missing: Vec<NodeId> = Vec::new();
-    for answer in futures::future::join_all(asked).await {
+    Ok(Json(
+        newest_changes(&api.node, caller.scope(), since_ms, limit).await,
+    ))
+}
+
+/// Collects the changes that `scope` covers from all nodes.
+async fn newest_changes(node: &Node, scope: &Scope, since_ms: i64, limit: usize) -> AuditAnswer {
+    let (audit, peers) = (&node.cluster.audit, &node.broker.dispatch.peers);
+    let asked_limit = u32::try_from(limit).unwrap_or(u32::MAX);
+    let (own, answers) = match scope.tenant() {
+        Some(tenant) => {
+            let call = TenantAudit {
+                tenant: tenant.name.to_string(),
+                limit: asked_limit,
+            };
+            (
+                audit.newest_of(&tenant.name, limit),
+                peers.call_all(call, ANSWER_TIMEOUT).await,
+            )
+        }
+        None => (
+            audit.newest(limit),
+            peers.call_all(AuditCall(asked_limit), ANSWER_TIMEOUT).await,
+        ),
+    };
+    let mut changes: Vec<Value> = own.iter().map(|entry| json!(entry)).collect();
+    let mut missing = Vec::new();
+    for (other, answer) in answers {
         match answer {
-            Ok(Value::Array(theirs)) => changes.extend(theirs),
-            Ok(_) => {}
-            Err(node) => missing.push(node),
+            Ok(theirs) => changes.extend(theirs),
+            Err(_) => missing.push(other),
         }
     }
-    changes.retain(|change| change["ts"].as_i64() >= Some(since_ms));
-    changes.sort_by_key(|change| std::cmp::Reverse(change["ts"].as_i64()));
+    let time_ms = |change: &Value| change["ts"].as_i64();
+    changes.retain(|change| time_ms(change) >= Some(since_ms));
+    changes.sort_by_key(|change| std::cmp::Reverse(time_ms(change)));
     changes.truncate(limit);
     let meta = AuditMeta {
         cursor: None,
         missing,
     };
-    Ok(Json(AuditAnswer {
+    AuditAnswer {
         data: changes,
         meta,
-    }))
+    }
 }

@@ -6,20 +6,20 @@ use std::collections::{BTreeSet, HashMap};
 
 use axum::Json;
 use axum::extract::State;
+use meridian_auth::Scope;
 use meridian_base::client_trace::PastConnectionReport;
 use meridian_base::runtime;
-use meridian_cluster::{BacklogReport, NodeClients};
+use meridian_cluster::{BacklogReport, ClientsCall, NodeClients};
 use meridian_core::session::{BacklogSnapshot, SessionHandle};
 use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_shard::StoredSession;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters};
@@ -27,103 +27,108 @@ use crate::http::shared_parameters::Paging;
 use crate::operate::ANSWER_TIMEOUT;
 use crate::operate::consumer_lag::{self, ConsumerLag};
 use crate::operate::tenant_clients::SeenClients;
+use crate::{Api, ApiState};
 
 /// Ended connections of one client in an answer.
 const ENDED_SHOWN: usize = 10;
 
 /// A session, with the connection of its client.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = Client)]
-pub(crate) struct ClientAnswer {
-    client_id: String,
-    connected: bool,
+pub struct ClientAnswer {
+    pub client_id: String,
+    pub connected: bool,
     /// Node to which the client is connected.
     #[schema(required, value_type = Option<u64>)]
-    node: Option<NodeId>,
-    persistent: bool,
+    pub node: Option<NodeId>,
+    pub persistent: bool,
     /// The shard that has the queue of a persistent session. Null for the user of a tenant.
     #[schema(required)]
-    home: Option<String>,
+    pub home: Option<String>,
     /// Authenticated user that owns the session.
     #[schema(required)]
-    user: Option<String>,
-    subscriptions: Vec<String>,
+    pub user: Option<String>,
+    pub subscriptions: Vec<String>,
     #[serde(flatten)]
-    backlog: BacklogReport,
+    pub backlog: BacklogReport,
     /// Messages in the queue of the session, which all nodes have.
-    queued_messages: u64,
+    pub queued_messages: u64,
     /// Bytes of the queue. An event that is still in the log takes only a few.
-    queued_bytes: u64,
+    pub queued_bytes: u64,
+    // Only the answer of a node of release 0.3 lacks the next three members.
     /// Messages of a persistent session that the client has not acknowledged, without those that a
     /// replay has yet to read.
-    lag_events: u64,
+    #[schema(required, value_type = u64)]
+    pub lag_events: Option<u64>,
     /// Age of the oldest of these messages, or of the place of a replay, seconds; 0 without any.
-    lag_s: u64,
+    #[schema(required, value_type = u64)]
+    pub lag_s: Option<u64>,
     /// Events that the session has lost since it began.
-    lost_events: u64,
+    #[schema(required, value_type = u64)]
+    pub lost_events: Option<u64>,
     /// Whether the client has to wait before it publishes again, because it, its user or the device
     /// with its id publishes too fast.
-    throttled: bool,
+    pub throttled: bool,
     /// Address of the client, while it is connected. In lists only with `details`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    address: Option<String>,
+    pub address: Option<String>,
     /// Listener that accepted the client; present with `address`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    listener: Option<String>,
+    pub listener: Option<String>,
     /// Version of MQTT; present with `address`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    protocol: Option<String>,
+    pub protocol: Option<String>,
     /// Begin of the connection; present with `address`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false, format = DateTime)]
-    connected_at: Option<String>,
+    pub connected_at: Option<String>,
     /// The last connection that has ended; null if no node remembers one. In lists only with
     /// `details`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<PastConnectionAnswer>)]
-    last_disconnect: Option<Option<PastConnectionAnswer>>,
+    pub last_disconnect: Option<Option<PastConnectionAnswer>>,
 }
 
 type ClientPage = Paged<ClientAnswer>;
 
 /// A connection that was refused or has ended.
-#[derive(Clone, Serialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = PastConnection)]
-struct PastConnectionAnswer {
+pub struct PastConnectionAnswer {
     #[schema(value_type = u64)]
-    node: NodeId,
+    pub node: NodeId,
     #[serde(flatten)]
-    past: PastConnectionReport,
+    pub past: PastConnectionReport,
 }
 
 /// A client with its past connections and its limits.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct ClientDetails {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ClientDetails {
     #[serde(flatten)]
-    client: ClientAnswer,
+    pub client: ClientAnswer,
     /// Refused connections of the client, subscriptions and messages that a limit has refused,
     /// oldest first, and failed handshakes from its addresses. Each node remembers the latest ones
     /// of all clients.
-    refused: Vec<PastConnectionAnswer>,
+    pub refused: Vec<PastConnectionAnswer>,
     /// Connections that have ended, oldest first.
-    ended: Vec<PastConnectionAnswer>,
-    limits: ClientLimitsAnswer,
+    pub ended: Vec<PastConnectionAnswer>,
+    pub limits: ClientLimitsAnswer,
 }
 
 /// The limits that apply to each client.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = ClientLimits)]
-struct ClientLimitsAnswer {
-    subscriptions: usize,
-    packet_bytes: u32,
-    inflight: u16,
-    session_expiry_s: u32,
+pub struct ClientLimitsAnswer {
+    pub subscriptions: usize,
+    pub packet_bytes: u32,
+    pub inflight: u16,
+    pub session_expiry_s: u32,
     #[schema(required)]
-    queued_messages: Option<u64>,
-    queued_bytes: u64,
+    pub queued_messages: Option<u64>,
+    pub queued_bytes: u64,
 }
 
 /// The sessions of all nodes, by client id.
@@ -148,21 +153,40 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<ClientPage>, HttpProblem> {
-    let limit = parameters.limit(LIMIT_MAX)?;
-    let is_slow = parameters.boolean("slow")?.unwrap_or(false);
-    let after = parameters.get("cursor").unwrap_or_default();
-    let seen = SeenClients::new(&api.node, &caller);
-    let mut ids = if parameters.boolean("lagging")?.unwrap_or(false) {
-        lagging_ids(&api.node, seen, after, limit + 1, is_slow)
-    } else {
-        client_ids(&api.node, seen, after, limit + 1, is_slow)
+    let query = ClientQuery {
+        limit: parameters.limit(LIMIT_MAX)?,
+        after: parameters.get("cursor").unwrap_or_default(),
+        is_slow: parameters.boolean("slow")?.unwrap_or(false),
+        is_lagging: parameters.boolean("lagging")?.unwrap_or(false),
+        has_details: parameters.boolean("details")?.unwrap_or(false),
     };
-    let has_more = ids.len() > limit;
-    ids.truncate(limit);
-    let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(&api.node, id)).collect();
-    if parameters.boolean("details")?.unwrap_or(false) {
-        let mut known = ask_nodes(&api.node, ids.clone(), Vec::new()).await;
-        seen.hide_other_users(&mut known);
+    Ok(Json(
+        page_of_clients(&api.node, caller.scope(), &query).await,
+    ))
+}
+
+/// The parameters of [`list`].
+struct ClientQuery<'a> {
+    limit: usize,
+    after: &'a str,
+    is_slow: bool,
+    is_lagging: bool,
+    has_details: bool,
+}
+
+/// One page of the clients that `scope` covers.
+async fn page_of_clients(node: &Node, scope: &Scope, query: &ClientQuery<'_>) -> ClientPage {
+    let seen = SeenClients::new(node, scope);
+    let mut ids = if query.is_lagging {
+        lagging_ids(node, seen, query.after, query.limit + 1, query.is_slow)
+    } else {
+        client_ids(node, seen, query.after, query.limit + 1, query.is_slow)
+    };
+    let has_more = ids.len() > query.limit;
+    ids.truncate(query.limit);
+    let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(node, id)).collect();
+    if query.has_details {
+        let known = ask_nodes(node, scope, ids.clone(), Vec::new()).await;
         add_connections(&mut data, &known);
     }
     if seen.tenant.is_some() {
@@ -172,7 +196,7 @@ pub(crate) async fn list(
         }
     }
     let cursor = ids.last().filter(|_| has_more);
-    Ok(Json(Paged::new(data, cursor.cloned())))
+    Paged::new(data, cursor.cloned())
 }
 
 /// One client: its session, its connection, its limits, and why earlier connections were refused or
@@ -187,18 +211,22 @@ pub(crate) async fn show(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<ClientDetails>, HttpProblem> {
+    details(&api, caller.scope(), id).await.map(Json)
+}
+
+/// The client that has this id within `scope`.
+async fn details(api: &Api, scope: &Scope, id: String) -> Result<ClientDetails, HttpProblem> {
     let node = &api.node;
-    let seen = SeenClients::new(node, &caller);
+    let seen = SeenClients::new(node, scope);
     let id = seen.whole_id(id);
     let mut ids = vec![id.clone()];
     // A client that fails to sign in has only the id that it has sent.
     ids.extend(seen.tenant.map(|tenant| tenant.short_id(&id).to_owned()));
-    let mut known = ask_nodes(node, ids, Vec::new()).await;
-    seen.hide_other_users(&mut known);
+    let mut known = ask_nodes(node, scope, ids, Vec::new()).await;
     // A handshake that fails names no client, so the address has to tell.
     let addresses = addresses_of(&known);
     if !addresses.is_empty() && seen.tenant.is_none() {
-        known = ask_nodes(node, vec![id.clone()], addresses).await;
+        known = ask_nodes(node, scope, vec![id.clone()], addresses).await;
     }
     let refused = in_order(&known, |node| &node.refused);
     let mut ended = in_order(&known, |node| &node.ended);
@@ -219,24 +247,24 @@ pub(crate) async fn show(
     let [mut client] = client;
     client.home = client.home.filter(|_| seen.tenant.is_none());
     let limits = limits(node, &id, api.config["limits"]["max_queued"].as_u64());
-    Ok(Json(ClientDetails {
+    Ok(ClientDetails {
         client,
         refused,
         ended,
         limits,
-    }))
+    })
 }
 
 fn limits(node: &Node, id: &str, queued_messages: Option<u64>) -> ClientLimitsAnswer {
     let session = &node.broker.session_limits;
-    let state = node.shards.get(node.shards.home_of(id)).state.lock();
+    let home = node.shards.get(node.shards.home_of(id)).outline();
     ClientLimitsAnswer {
         subscriptions: node.broker.limits.max_subscriptions,
         packet_bytes: session.max_packet,
         inflight: session.max_inflight,
         session_expiry_s: session.session_expiry_max_s,
         queued_messages,
-        queued_bytes: state.settings().queue_bytes_max,
+        queued_bytes: home.settings().queue_bytes_max,
     }
 }
 
@@ -267,7 +295,9 @@ fn client_ids(
     // connections.
     if !is_slow && !node.cluster.is_alone() {
         for shard in node.shards.iter() {
-            let state = shard.state.lock();
+            let Some(state) = shard.replica() else {
+                continue;
+            };
             let stored = state.sessions().map(|session| &session.record);
             let stored = stored.filter(|one| {
                 one.client_id.as_str() > after && seen.has(&one.client_id, &one.owner)
@@ -339,10 +369,10 @@ fn session(node: &Node, id: &str) -> Option<ClientAnswer> {
     let home = handle.as_ref().and_then(|handle| handle.home);
     let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
     let now_ms = node.broker.dispatch.clocks.message_ms();
-    let stored = {
-        let state = node.shards.get(home).state.lock();
-        state.session(id).map(|one| HomeSession::of(one, now_ms))
-    };
+    let stored = node
+        .shards
+        .get(home)
+        .with_session(id, |one| HomeSession::of(one, now_ms));
     let is_known = handle.is_some() || stored.is_some();
     is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
 }
@@ -380,9 +410,9 @@ fn describe(
         backlog: behind.into(),
         queued_messages: stored.queued_messages,
         queued_bytes: stored.queued_bytes,
-        lag_events: stored.lag.events,
-        lag_s: stored.lag.seconds,
-        lost_events: stored.lost_events,
+        lag_events: Some(stored.lag.events),
+        lag_s: Some(stored.lag.seconds),
+        lost_events: Some(stored.lost_events),
         throttled: is_throttled(node, id, handle),
         address: None,
         listener: None,
@@ -399,9 +429,11 @@ fn is_throttled(node: &Node, id: &str, handle: Option<&SessionHandle>) -> bool {
         || node.broker.device_rates.ready(id, runtime::now()).is_some()
 }
 
-/// Asks all nodes for the connections of these clients. Nodes that do not answer are left out.
-pub(crate) async fn ask_nodes(
+/// Asks all nodes for the connections of these clients. Nodes that do not answer are left out, and
+/// so are the past connections of users outside `scope`.
+pub(super) async fn ask_nodes(
     node: &Node,
+    scope: &Scope,
     client_ids: Vec<String>,
     addresses: Vec<String>,
 ) -> Vec<NodeClients> {
@@ -411,18 +443,9 @@ pub(crate) async fn ask_nodes(
     };
     let mut known = vec![node.cluster.clients.own_clients(&asked)];
     let peers = &node.broker.dispatch.peers;
-    let others = peers.others();
-    let answers = others.iter().map(|other| {
-        let request = request::Body::AskClients(asked.clone());
-        async move {
-            match peers.ask(*other, request, ANSWER_TIMEOUT).await {
-                Ok(reply::Body::Clients(clients)) => serde_json::from_slice(&clients).ok(),
-                _ => None,
-            }
-        }
-    });
-    let answers: Vec<Option<NodeClients>> = futures::future::join_all(answers).await;
-    known.extend(answers.into_iter().flatten());
+    let answers = peers.call_all(ClientsCall(asked), ANSWER_TIMEOUT).await;
+    known.extend(answers.into_iter().filter_map(|(_, answer)| answer.ok()));
+    SeenClients::new(node, scope).hide_other_users(&mut known);
     known
 }
 

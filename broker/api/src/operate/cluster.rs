@@ -5,10 +5,11 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use meridian_cluster::copies::{Copies, may_vote};
 use meridian_cluster::{NotPromoted, RoleRefusal};
+use meridian_core::call::CallError;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_raft::Fingerprint;
 use meridian_shard::{MetaState, log, standby};
 use serde::{Deserialize, Serialize};
@@ -195,34 +196,44 @@ pub(crate) async fn transfer(
         tracing::info!(
             shard = name,
             to = to.0,
-            reason,
+            reason = reason.to_string(),
             "The leadership is transferred as soon as the node can take it"
         );
     }
     Ok(StatusCode::ACCEPTED)
 }
 
+/// Why the leadership was not transferred at once.
+#[derive(Debug, thiserror::Error)]
+enum HandOverError {
+    /// This node leads the group, and Raft has refused the transfer.
+    #[error("{reason}")]
+    OwnGroup { reason: String },
+    #[error(transparent)]
+    OtherLeader(#[from] CallError),
+}
+
 /// Asks the `leader` of a group to transfer the leadership at once.
-async fn hand_over(node: &Node, group: &str, leader: NodeId, to: NodeId) -> Result<(), String> {
+async fn hand_over(
+    node: &Node,
+    group: &str,
+    leader: NodeId,
+    to: NodeId,
+) -> Result<(), HandOverError> {
     if leader == to {
         return Ok(());
     }
     if leader == node.id {
-        return node.cluster.groups.transfer(group, to).await;
+        let transferred = node.cluster.groups.transfer(group, to).await;
+        return transferred.map_err(|reason| HandOverError::OwnGroup { reason });
     }
-    let request = request::Body::Transfer(v1::Transfer {
+    let transfer = v1::Transfer {
         group: group.to_owned(),
         to: to.0,
-    });
+    };
     let peers = &node.broker.dispatch.peers;
-    match peers.ask(leader, request, ANSWER_TIMEOUT).await {
-        Ok(reply::Body::Done(_)) => Ok(()),
-        Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
-        Ok(_) => Err(
-            "the leader runs an earlier release, which does not support this request".to_owned(),
-        ),
-        Err(error) => Err(error.to_string()),
-    }
+    peers.call(leader, transfer, ANSWER_TIMEOUT).await?;
+    Ok(())
 }
 
 /// Replace a voter of a shard by another node.
@@ -358,34 +369,34 @@ pub(crate) async fn promote(
     }
 }
 
-#[derive(Serialize, ToSchema)]
-pub(crate) struct ShardComparison {
-    shard: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ShardComparison {
+    pub shard: String,
     /// Index of the log entry.
-    index: u64,
+    pub index: u64,
     /// Whether all replicas were compared and are equal.
-    equal: bool,
-    replicas: Vec<ComparedReplica>,
+    pub equal: bool,
+    pub replicas: Vec<ComparedReplica>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct ComparedReplica {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ComparedReplica {
     #[schema(value_type = u64)]
-    node: NodeId,
+    pub node: NodeId,
     /// SHA-256 of all data of the replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    hash: Option<String>,
+    pub hash: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    keys: Option<u64>,
+    pub keys: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    events: Option<u64>,
+    pub events: Option<u64>,
     /// Reason why the replica could not be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
 /// Compare all replicas of a shard at one entry of its log.

@@ -41,7 +41,9 @@ impl ConsumerLag {
 pub(super) fn for_each(node: &Node, mut visit: impl FnMut(&StoredSession, ConsumerLag)) {
     let now_ms = node.broker.dispatch.clocks.message_ms();
     for shard in node.shards.iter() {
-        let state = shard.state.lock();
+        let Some(state) = shard.replica() else {
+            continue;
+        };
         for session in state.log_readers() {
             visit(session, ConsumerLag::of(session, now_ms));
         }

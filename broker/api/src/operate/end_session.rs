@@ -31,12 +31,7 @@ pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Co
     for _ in 0..ATTEMPTS_MAX {
         let home = node.shards.home_of(client_id);
         let shard = node.shards.get(home);
-        let record = {
-            let state = shard.state.lock();
-            state
-                .session(client_id)
-                .map(|session| session.record.clone())
-        };
+        let record = shard.with_session(client_id, |session| session.record.clone());
         let Some(record) = record else {
             return Ok(was_connected);
         };

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
-use meridian_base::clock::wall_ms;
+use meridian_auth::Scope;
 use meridian_base::log_queue::{self, LogQueue};
+use meridian_base::runtime::wall_ms;
 use meridian_base::startup::{REACH_TIMEOUT, Startup};
 use meridian_base::telemetry;
 use meridian_cluster::{NotReady, disk_full};
@@ -106,11 +107,15 @@ fn readiness(node: &Node) -> (StatusCode, String) {
     responses((status = 200, body = String, description = "The metrics")),
 )]
 pub(crate) async fn metrics(State(api): ApiState, caller: Caller) -> impl IntoResponse {
-    let text = match &caller.tenant {
-        Some(tenant) => telemetry::render_alone(|| usage::measure(&api.node, &tenant.name)),
-        None => all_metrics(&api),
-    };
+    let text = metrics_for(&api, caller.scope());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
+}
+
+fn metrics_for(api: &Api, scope: &Scope) -> String {
+    match scope.tenant() {
+        Some(tenant) => telemetry::render_alone(|| usage::measure(&api.node, &tenant.name)),
+        None => all_metrics(api),
+    }
 }
 
 fn all_metrics(api: &Api) -> String {

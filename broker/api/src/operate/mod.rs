@@ -1,5 +1,9 @@
 //! The API for operators: nodes, shards, clients.
 
+// The comments on the members of an answer are part of /openapi.json, which omits the obvious ones.
+#![allow(missing_docs)]
+
+pub mod answers;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod clients;
@@ -8,9 +12,11 @@ mod consumer_lag;
 pub(crate) mod end_session;
 pub(crate) mod health;
 pub(crate) mod load;
+mod node_answer;
 pub(crate) mod problems;
 pub(crate) mod regions;
 mod shard_sizes;
+mod shown_config;
 pub(crate) mod sinks;
 mod tenant_clients;
 pub(crate) mod trace;
@@ -22,18 +28,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use end_session::end_session;
-use meridian_auth::Role;
-use meridian_base::problems::Remedy;
 use meridian_base::reload::ReloadOutcome;
-use meridian_cluster::copies::Copies;
-use meridian_cluster::{NodeReport, RaftReport};
+use meridian_cluster::RaftReport;
 use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::reason::ReasonCode;
-use meridian_node::node::Node;
-use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
-use serde::Serialize;
-use serde_json::{Value, json};
+use node_answer::{NodeAnswer, statuses};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use shard_sizes::ShardSizes;
 use tenant_clients::SeenClients;
 use utoipa::ToSchema;
@@ -46,37 +47,6 @@ use crate::{Api, ApiState};
 
 /// How long another node may take to report its status.
 pub(crate) const ANSWER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
-
-/// A node. If it does not answer, the members of its own report are absent.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Node)]
-pub(crate) struct NodeAnswer {
-    // The report stays as the node has sent it, because the node may run another release.
-    #[serde(flatten)]
-    #[schema(value_type = Option<NodeReport>)]
-    pub(crate) report: Value,
-    #[schema(value_type = u64)]
-    pub(crate) id: NodeId,
-    /// Whether the node answers.
-    up: bool,
-    /// Reason why the node does not answer, and the next step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Remedy)]
-    unreachable: Option<Value>,
-    /// Address for connections from other nodes.
-    address: String,
-    zone: String,
-    draining: bool,
-    leaving: bool,
-    /// Whether the node stands by for another site.
-    standby: bool,
-    /// The role of the node. While it stands by, it stores all shards with any role.
-    copies: Copies,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    heard_ms_ago: Option<u64>,
-    shards: usize,
-}
 
 type NodePage = Paged<NodeAnswer>;
 
@@ -94,83 +64,31 @@ pub(crate) async fn nodes(
     page(&parameters, nodes.map(|node| (node.id.0, node)).collect()).map(Json)
 }
 
-/// Asks all nodes for their status.
-pub(crate) async fn statuses(node: &Node) -> Vec<NodeAnswer> {
-    let mut nodes = vec![describe(node, meridian_cluster::own_status(&node.cluster))];
-    let others = node.broker.dispatch.peers.others();
-    let asked = others.iter().map(|id| async move {
-        let request = request::Body::Status(v1::Status {});
-        let status = match node
-            .broker
-            .dispatch
-            .peers
-            .ask(*id, request, ANSWER_TIMEOUT)
-            .await
-        {
-            Ok(reply::Body::Status(status)) => serde_json::from_slice(&status).ok(),
-            _ => None,
-        };
-        let status = match status {
-            Some(status) => status,
-            None => meridian_cluster::probe(&node.cluster.links, *id, ANSWER_TIMEOUT).await,
-        };
-        describe(node, status)
-    });
-    nodes.extend(futures::future::join_all(asked).await);
-    nodes
-}
-
-/// Combines the status that a node reports with the facts that this node knows about it.
-fn describe(node: &Node, mut report: Value) -> NodeAnswer {
-    let mut take = |name: &str| report.as_object_mut()?.remove(name);
-    let id = NodeId(take("id").and_then(|id| id.as_u64()).unwrap_or_default());
-    let unreachable = take("unreachable");
-    let member = node.cluster.meta.lock().nodes().get(&id).cloned();
-    let member = member.unwrap_or_default();
-    let peers = node.cluster.groups.transport.peers();
-    let heard = (peers.iter().find(|peer| peer.node == id)).and_then(|peer| peer.heard);
-    let heard_ms = heard.map(|heard| heard.elapsed().as_millis());
-    NodeAnswer {
-        id,
-        up: id == node.id || report.get("version").is_some(),
-        report,
-        unreachable,
-        copies: Copies::of(&member),
-        address: member.address,
-        zone: member.zone,
-        draining: member.draining,
-        leaving: member.leaving,
-        standby: node.cluster.meta.standbys().contains(&id),
-        heard_ms_ago: heard_ms.map(|ms| u64::try_from(ms).unwrap_or(u64::MAX)),
-        shards: node.shards.iter().count(),
-    }
-}
-
 /// A shard, as this node sees it.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = Shard)]
-pub(crate) struct ShardAnswer {
-    shard: String,
+pub struct ShardAnswer {
+    pub shard: String,
     #[serde(flatten)]
-    raft: RaftReport,
-    purged_index: u64,
+    pub raft: RaftReport,
+    pub purged_index: u64,
     /// Intended number of voters (`cluster.replication`).
-    replication: usize,
+    pub replication: usize,
     /// Whether the group has fewer voters than that.
-    under_replicated: bool,
+    pub under_replicated: bool,
     /// Whether the voters and the leader are the intended ones.
-    settled: bool,
+    pub settled: bool,
     /// Voters that an operator has chosen; empty for automatic placement.
-    placed_voters: Vec<u64>,
+    pub placed_voters: Vec<u64>,
     /// Leader that an operator has chosen.
     #[schema(required)]
-    placed_leader: Option<u64>,
-    events_first: u64,
-    events_next: u64,
-    devices: usize,
-    retained: usize,
-    sessions: usize,
-    fences_revision: u64,
+    pub placed_leader: Option<u64>,
+    pub events_first: u64,
+    pub events_next: u64,
+    pub devices: usize,
+    pub retained: usize,
+    pub sessions: usize,
+    pub fences_revision: u64,
 }
 
 type ShardPage = Paged<ShardAnswer>;
@@ -259,7 +177,7 @@ pub(crate) async fn kick(
     Name(id): Name,
     parameters: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
-    let id = SeenClients::new(&api.node, &caller).whole_id(id);
+    let id = SeenClients::new(&api.node, caller.scope()).whole_id(id);
     if parameters.boolean("end_session")?.unwrap_or(false) {
         return match end_session(&api.node, &id).await {
             Ok(true) => Ok(StatusCode::NO_CONTENT),
@@ -276,11 +194,8 @@ pub(crate) async fn kick(
     if !ended && !api.node.cluster.is_alone() {
         let home = api.node.shards.home_of(&id);
         // The client may be connected to another node; its home shard knows that.
-        let state = api.node.shards.get(home).state.lock();
-        ended = state
-            .session(&id)
-            .is_some_and(|session| session.record.connected);
-        drop(state);
+        let shard = api.node.shards.get(home);
+        ended = shard.with_session(&id, |session| session.record.connected) == Some(true);
         if ended {
             api.node.broker.dispatch.peers.kick(&id);
         }
@@ -305,41 +220,11 @@ pub(crate) async fn kick(
     ),
 )]
 pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> {
-    let mut config = shown_config(&api);
-    let is_provider = caller.tenant.is_none();
-    if is_provider && api.node.broker.auth.cluster().has_tenants() {
-        // The page must then tell equal names of devices apart.
-        config["dashboard"]["tenants"] = true.into();
-    }
-    if is_provider && caller.grant.role >= Role::Operator {
-        return Json(config);
-    }
-    // These two keys name regions and devices that the caller may not be allowed to see.
-    let mut geo = config["geo"].as_object().cloned().unwrap_or_default();
-    geo.retain(|key, _| key != "region" && key != "regions");
-    // The patterns of inputs may name the regions of other tenants.
-    geo.retain(|key, _| is_provider || key == "device_scope");
-    let mut dashboard = config["dashboard"].clone();
-    if !is_provider && dashboard["map"].is_string() {
-        // The page needs to know that there is a file, and not its place on the node.
-        dashboard["map"] = "map.pmtiles".into();
-    }
-    Json(json!({ "node": { "id": config["node"]["id"] }, "geo": geo, "dashboard": dashboard }))
-}
-
-/// The configuration without the warnings about missing users and rules, if the cluster has those.
-fn shown_config(api: &Api) -> Value {
-    let (mut config, broker) = (api.config.clone(), &api.node.broker);
-    let is_closed = config["auth"]["allow_anonymous"] == false;
-    let is_settled = |warning: &Value| match warning["key"].as_str() {
-        Some("auth.allow_anonymous") => is_closed && broker.auth.cluster().user_count() > 0,
-        Some("auth.acl_file") => broker.access.cluster().is_enforced(),
-        _ => false,
-    };
-    if let Some(warnings) = config.get_mut("warnings").and_then(Value::as_array_mut) {
-        warnings.retain(|warning| !is_settled(warning));
-    }
-    config
+    Json(shown_config::config_for(
+        &api,
+        caller.scope(),
+        caller.grant.role,
+    ))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -6,6 +6,7 @@ mod answer;
 mod find;
 mod groups;
 mod nodes;
+mod sinks;
 #[cfg(test)]
 mod tests;
 
@@ -14,11 +15,12 @@ use answer::ClusterProblems;
 use axum::Json;
 use axum::extract::State;
 pub use find::find_problems;
-use meridian_auth::Role;
-use serde_json::{Value, json};
+pub use sinks::SinkCondition;
 
+use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::{ApiState, operate};
+use crate::operate::node_answer::statuses;
+use crate::operate::{shard_answers, shown_config};
 
 /// The problems of the cluster, the worst first
 ///
@@ -31,18 +33,22 @@ use crate::{ApiState, operate};
     responses((status = 200, description = "All problems, the worst first.", body = ClusterProblems))
 )]
 pub(crate) async fn list(State(api): ApiState, caller: Caller) -> Json<ClusterProblems> {
-    let mut nodes = operate::statuses(&api.node).await;
+    let mut nodes = statuses(&api.node).await;
     nodes.sort_by_key(|node| node.id);
-    let nodes: Vec<Value> = nodes.iter().map(|node| json!(node)).collect();
-    let shards = operate::shard_answers(&api).await;
-    let shards: Vec<Value> = shards.iter().map(|(_, shard)| json!(shard)).collect();
-    // Lower roles may read neither the sinks nor this part of the configuration.
-    let (sinks, config) = if caller.grant.role >= Role::Operator {
-        let sinks = api.sinks.status().into_iter().map(|sink| json!(sink));
-        (sinks.collect(), operate::shown_config(&api))
+    let shards = shard_answers(&api).await;
+    let shards = Vec::from_iter(shards.into_iter().map(|(_, shard)| shard));
+    let (sinks, warnings) = if shown_config::sees_all(caller.scope(), caller.grant.role) {
+        let sinks = api.sinks.status().into_iter().map(SinkCondition::from);
+        (sinks.collect(), shown_config::warnings(&api))
     } else {
-        (Vec::new(), Value::Null)
+        (Vec::new(), Vec::new())
     };
-    let data = find_problems(&nodes, &shards, &sinks, &config);
+    let mut data = find_problems(&nodes, &shards, &sinks);
+    // Notices come last, so the order stays right.
+    data.extend(
+        warnings
+            .iter()
+            .map(|warning| nodes::unsafe_setting(api.node.id, warning)),
+    );
     Json(ClusterProblems { data })
 }

@@ -3,56 +3,57 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use meridian_auth::Scope;
 use meridian_cluster::NotRemoved;
 use meridian_config::{region_mistake, unusual_character};
 use meridian_core::router::MoveStage;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::{Unremovable, is_whole, label_of, log};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::http::answer::Paged;
-use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
+use crate::http::request::{self, LIMIT_MAX, Lenient, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 
 /// A region with its own shard, as this node sees it.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = Region)]
-pub(crate) struct RegionAnswer {
+pub struct RegionAnswer {
     /// Name of the region, or of a part of one.
-    region: String,
-    state: RegionState,
+    pub region: String,
+    pub state: RegionState,
     #[serde(flatten)]
-    shard: Option<RegionShard>,
+    pub shard: Option<RegionShard>,
 }
 
 type RegionPage = Paged<RegionAnswer>;
 
 /// `active`: this node routes the topics of the region to its shard.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum RegionState {
+pub enum RegionState {
     Opening,
     Moving,
     Active,
     Removing,
 }
 
-#[derive(Serialize, ToSchema)]
-struct RegionShard {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct RegionShard {
     /// Name of the shard. It differs from the name of the region if an earlier shard of the region
     /// was removed.
-    shard: String,
+    pub shard: String,
     /// Whether all nodes route the topics to the shard, and no data are left in other shards.
-    settled: bool,
+    pub settled: bool,
     /// Shards that had the topics before; empty for a region of the first configuration.
-    came_from: Vec<String>,
+    pub came_from: Vec<String>,
     /// For a part of a region: first and last hash of its devices.
     #[schema(required)]
-    hashes: Option<String>,
+    pub hashes: Option<String>,
 }
 
 /// The regions with their own shard, in the order in which they were added.
@@ -68,22 +69,30 @@ pub(crate) async fn list(
     caller: Caller,
     Lenient(parameters): Lenient,
 ) -> Result<Json<RegionPage>, HttpProblem> {
-    if caller.tenant.is_some() {
+    page_of_regions(&api.node, caller.scope(), &parameters).map(Json)
+}
+
+fn page_of_regions(
+    node: &Node,
+    scope: &Scope,
+    parameters: &Parameters,
+) -> Result<RegionPage, HttpProblem> {
+    if scope.tenant().is_some() {
         let without_shard = |name: &String| RegionAnswer {
             region: name.clone(),
             state: RegionState::Active,
             shard: None,
         };
-        let names = caller.regions().names().into_iter().flatten();
+        let names = scope.regions().names().into_iter().flatten();
         let entries = names.map(|name| (name.clone(), without_shard(name)));
-        return request::page(&parameters, entries.collect()).map(Json);
+        return request::page(parameters, entries.collect());
     }
-    let map = api.node.cluster.meta.lock().map().cloned();
+    let map = node.cluster.meta.lock().map().cloned();
     let regions = map.iter().flat_map(|map| &map.regions);
     // A removed region keeps its place.
     let present = regions.enumerate().filter(|(_, region)| !region.removed);
-    let entries = present.map(|(place, region)| (place, describe(&api.node, region)));
-    request::page(&parameters, entries.collect()).map(Json)
+    let entries = present.map(|(place, region)| (place, describe(node, region)));
+    request::page(parameters, entries.collect())
 }
 
 /// Give a region its own shard, online.

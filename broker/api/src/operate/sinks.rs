@@ -180,16 +180,16 @@ pub(crate) async fn stop_replay(
     }
 }
 
-#[derive(Serialize, ToSchema)]
-pub(crate) struct SinkTest {
-    result: SinkTestResult,
-    said: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct SinkTest {
+    pub result: SinkTestResult,
+    pub said: String,
 }
 
 /// `retry`: the destination does not answer. `blocked`: an operator must correct something.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum SinkTestResult {
+pub enum SinkTestResult {
     Fine,
     Retry,
     Blocked,

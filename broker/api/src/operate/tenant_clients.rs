@@ -1,11 +1,9 @@
 //! Decides which clients the user of a tenant sees. The provider sees all.
 
-use meridian_auth::Tenant;
+use meridian_auth::{Scope, Tenant};
 use meridian_base::client_trace::PastConnectionReport;
 use meridian_cluster::NodeClients;
 use meridian_node::node::Node;
-
-use crate::access::caller::Caller;
 
 /// The clients of one caller.
 #[derive(Clone, Copy)]
@@ -15,8 +13,8 @@ pub(super) struct SeenClients<'a> {
 }
 
 impl<'a> SeenClients<'a> {
-    pub(super) fn new(node: &'a Node, caller: &'a Caller) -> Self {
-        let tenant = caller.tenant.as_deref();
+    pub(super) fn new(node: &'a Node, scope: &'a Scope) -> Self {
+        let tenant = scope.tenant().map(AsRef::as_ref);
         SeenClients { node, tenant }
     }
 

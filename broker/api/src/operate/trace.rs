@@ -15,14 +15,15 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
+use meridian_auth::Scope;
 use meridian_base::client_trace::format_time;
 use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use ring::rand::{self, SystemRandom};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::access::caller::{Caller, CallerProof};
@@ -40,25 +41,25 @@ const SECONDS_MAX: u64 = 3600;
 
 /// One action of a client, or a line about the trace itself.
 #[derive(Serialize, Deserialize, ToSchema)]
-struct TraceLine {
+pub struct TraceLine {
     #[schema(format = DateTime)]
-    time: String,
+    pub time: String,
     // A node sends its lines without its number.
     #[serde(default)]
     #[schema(required)]
-    node: u64,
+    pub node: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    address: Option<String>,
+    pub address: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    client_id: Option<String>,
+    pub client_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    user: Option<String>,
+    pub user: Option<String>,
     /// For example connect, refused, subscribe, publish or disconnected.
-    event: String,
-    detail: String,
+    pub event: String,
+    pub detail: String,
 }
 
 /// The actions of one client on any node, as lines of JSON while they happen.
@@ -115,20 +116,9 @@ pub(crate) async fn trace(
         asked.address = address.to_canonical().to_string();
     }
     let seconds = read_seconds(&parameters)?;
-    if !asked.client_id.is_empty() {
-        let known = ask_nodes(&api.node, vec![asked.client_id.clone()], Vec::new()).await;
-        asked.known_addresses = addresses_of(&known);
-    }
-    let begun = api.node.cluster.clients.trace_clients(asked.clone());
-    begun.map_err(|error| HttpProblem::too_many(error.to_string()))?;
-    let lapsed = proof.lapsed(Arc::clone(&api), caller.grant);
-    let reader = TraceReader {
-        api,
-        asked,
-        last: BTreeMap::new(),
-        until: Instant::now() + Duration::from_secs(seconds),
-        has_begun: false,
-    };
+    let duration = Duration::from_secs(seconds);
+    let reader = TraceReader::begin(Arc::clone(&api), caller.scope(), asked, duration).await?;
+    let lapsed = proof.lapsed(api, caller.grant);
     let lines = stream::unfold(reader, TraceReader::next).take_until(lapsed);
     let body = Body::from_stream(lines);
     let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
@@ -154,6 +144,15 @@ fn read_seconds(parameters: &Parameters) -> Result<u64, HttpProblem> {
         })
 }
 
+/// The new lines of one node.
+#[derive(Deserialize)]
+struct NodeTraceLines {
+    lines: Vec<TraceLine>,
+    /// The number of the last line.
+    last: u64,
+    left_out: u64,
+}
+
 /// Reads the lines of one trace from all nodes.
 struct TraceReader {
     api: Arc<Api>,
@@ -173,11 +172,40 @@ impl Drop for TraceReader {
 }
 
 impl TraceReader {
+    /// Begins the trace on this node. The nodes do not filter their lines by tenant, so the scope
+    /// of a tenant gets no trace.
+    async fn begin(
+        api: Arc<Api>,
+        scope: &Scope,
+        mut asked: v1::TraceClients,
+        duration: Duration,
+    ) -> Result<Self, HttpProblem> {
+        if scope.tenant().is_some() {
+            return Err(HttpProblem::forbidden(
+                "the users of a tenant cannot trace clients: ask the operator of the cluster",
+            ));
+        }
+        if !asked.client_id.is_empty() {
+            let ids = vec![asked.client_id.clone()];
+            let known = ask_nodes(&api.node, scope, ids, Vec::new()).await;
+            asked.known_addresses = addresses_of(&known);
+        }
+        let begun = api.node.cluster.clients.trace_clients(asked.clone());
+        begun.map_err(|error| HttpProblem::too_many(error.to_string()))?;
+        Ok(TraceReader {
+            api,
+            asked,
+            last: BTreeMap::new(),
+            until: runtime::now() + duration,
+            has_begun: false,
+        })
+    }
+
     /// Waits for new lines. Returns `None` when the time is over, or when this node stops.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, TraceReader)> {
         let mut stopped = self.api.stopped.clone();
         loop {
-            if *stopped.borrow() || Instant::now() >= self.until {
+            if *stopped.borrow() || runtime::now() >= self.until {
                 return None;
             }
             let lines = self.read().await;
@@ -187,7 +215,7 @@ impl TraceReader {
                 return Some((Ok(lines.into()), self));
             }
             tokio::select! {
-                () = tokio::time::sleep(READ_INTERVAL) => {}
+                () = runtime::sleep(READ_INTERVAL) => {}
                 // A dropped sender means the same as a stop.
                 _ = stopped.changed() => return None,
             }
@@ -198,32 +226,29 @@ impl TraceReader {
     async fn read(&mut self) -> Vec<TraceLine> {
         let answers = self.ask_all().await;
         let mut lines = Vec::new();
-        for (node, answer) in &answers {
-            let last = answer["last"].as_u64().unwrap_or_default();
-            self.last.insert(*node, last);
-            if let Some(left_out) = answer["left_out"].as_u64().filter(|count| *count > 0) {
+        let nodes: Vec<String> = answers.keys().map(NodeId::to_string).collect();
+        for (node, answer) in answers {
+            self.last.insert(node, answer.last);
+            if let left_out @ 1.. = answer.left_out {
                 let detail =
                     format!("{left_out} lines of this node came too fast, and are missing");
-                lines.push(own_line(*node, "left out", &detail));
+                lines.push(own_line(node, "left out", &detail));
             }
-            let theirs = answer["lines"].as_array().into_iter().flatten();
-            let theirs = theirs.filter_map(|line| TraceLine::deserialize(line).ok());
-            lines.extend(theirs.map(|line| TraceLine {
+            lines.extend(answer.lines.into_iter().map(|line| TraceLine {
                 node: node.0,
                 ..line
             }));
         }
         lines.sort_by(|a, b| a.time.cmp(&b.time));
         if !std::mem::replace(&mut self.has_begun, true) {
-            let nodes: Vec<String> = answers.iter().map(|(node, _)| node.to_string()).collect();
             let detail = format!("on nodes {}", nodes.join(", "));
             lines.insert(0, own_line(self.api.node.id, "tracing", &detail));
         }
         lines
     }
 
-    /// Asks each node for its lines. Nodes that do not answer are left out.
-    async fn ask_all(&self) -> Vec<(NodeId, Value)> {
+    /// Asks each node for its lines. Nodes without a readable answer are left out.
+    async fn ask_all(&self) -> BTreeMap<NodeId, NodeTraceLines> {
         let node = &self.api.node;
         let request_of = |id: NodeId| v1::TraceClients {
             after: self.last.get(&id).copied().unwrap_or_default(),
@@ -233,22 +258,15 @@ impl TraceReader {
         let peers = &node.broker.dispatch.peers;
         let others = peers.others();
         let asked = others.iter().map(|id| {
-            let request = request::Body::TraceClients(request_of(*id));
-            async move {
-                match peers.ask(*id, request, ANSWER_TIMEOUT).await {
-                    Ok(reply::Body::ClientLines(lines)) => {
-                        let lines: Value = serde_json::from_slice(&lines).ok()?;
-                        Some((*id, lines))
-                    }
-                    _ => None,
-                }
-            }
+            let call = peers.call(*id, request_of(*id), ANSWER_TIMEOUT);
+            async move { (*id, call.await.ok()) }
         });
-        let answers: Vec<Option<(NodeId, Value)>> = futures::future::join_all(asked).await;
-        let mut answers: Vec<(NodeId, Value)> = answers.into_iter().flatten().collect();
-        answers.extend(own.ok().map(|lines| (node.id, lines)));
-        answers.sort_by_key(|(node, _)| *node);
+        let mut answers = futures::future::join_all(asked).await;
+        answers.push((node.id, own.ok()));
         answers
+            .into_iter()
+            .filter_map(|(id, lines)| Some((id, serde_json::from_value(lines?).ok()?)))
+            .collect()
     }
 }
 

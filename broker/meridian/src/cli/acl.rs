@@ -4,10 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use meridian_access::read_rules;
+use serde::Deserialize;
 use serde_json::json;
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, rows};
+use super::api::{ApiArgs, display, escaped};
+use super::cluster_users::StoredAccounts;
+use super::table::{cells, print_list};
 use super::tenants::{list_filter, with_tenant};
 use super::terminal::printable;
 
@@ -79,14 +82,34 @@ pub(super) struct RuleArgs {
     api: ApiArgs,
 }
 
+#[derive(Deserialize)]
+struct ShownRule {
+    id: String,
+    effect: Option<String>,
+    users: Option<Vec<String>>,
+    clients: Option<Vec<String>>,
+    publish: Option<Vec<String>>,
+    subscribe: Option<Vec<String>>,
+}
+
 pub(super) fn run(command: AclCommand) -> CommandResult {
     match command {
         AclCommand::List { text, tenant, api } => {
             let text = escaped(&text.unwrap_or_default());
             let tenant = list_filter(tenant.as_deref());
-            let columns = ["id", "effect", "users", "clients", "publish", "subscribe"];
             let path = format!("/api/v1/access-rules?limit=10000&q={text}{tenant}");
-            rows(&api, &path, &columns)
+            let headings = ["id", "effect", "users", "clients", "publish", "subscribe"];
+            let answer = api.list(&path)?;
+            print_list(&api, &answer, headings, |rule: ShownRule| {
+                cells![
+                    rule.id,
+                    rule.effect,
+                    rule.users,
+                    rule.clients,
+                    rule.publish,
+                    rule.subscribe
+                ]
+            })
         }
         AclCommand::Put(rule) => put(&rule),
         AclCommand::Rm { id, api } => {
@@ -120,11 +143,9 @@ fn put(rule: &RuleArgs) -> CommandResult {
     let (id, deny_others) = (escaped(&rule.id), rule.deny_others);
     let path = format!("/api/v1/access-rules/{id}?deny_others={deny_others}");
     let answer = rule.api.exchange("PUT", &path, &body)?;
-    match rule.api.json {
-        true => print_stdout!("{answer}"),
-        false => print_stdout!("rule {} was saved", display(&answer["id"])),
-    }
-    Ok(())
+    rule.api.print(&answer, |saved: ShownRule| {
+        print_stdout!("rule {} was saved", display(&saved.id))
+    })
 }
 
 fn import(
@@ -142,15 +163,12 @@ fn import(
     let path = format!("/api/v1/accounts?deny_others={deny_others}");
     let body = with_tenant(json!({ "rules": rules, "rule_set": set }), tenant);
     let answer = api.exchange("POST", &path, &body)?;
-    let counts = &answer["rules"];
-    match api.json {
-        true => print_stdout!("{answer}"),
-        false => print_stdout!(
+    api.print(&answer, |StoredAccounts { rules, .. }| {
+        print_stdout!(
             "rules: {} added, {} unchanged, {} removed",
-            counts["added"],
-            counts["unchanged"],
-            counts["removed"]
-        ),
-    }
-    Ok(())
+            rules.added,
+            rules.unchanged,
+            rules.removed
+        )
+    })
 }

@@ -8,7 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use meridian_gateways::listener::is_loopback_name;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use ureq::http::Response;
 use ureq::{Body, BodyReader};
 
@@ -69,47 +70,13 @@ fn api_url(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn rows(api: &ApiArgs, path: &str, columns: &[&str]) -> CommandResult {
-    let answer = api.list(path)?;
-    if api.json {
-        print_stdout!("{answer}");
-    } else {
-        table(&answer, columns);
-    }
-    Ok(())
-}
-
-/// Prints columns of a list, with their names above.
-pub(super) fn table(answer: &Value, columns: &[&str]) {
-    print_stdout!("{}", columns.join("\t"));
-    for row in answer["data"].as_array().into_iter().flatten() {
-        let cells: Vec<String> = columns
-            .iter()
-            .map(|column| display(&row[*column]))
-            .collect();
-        print_stdout!("{}", cells.join("\t"));
-    }
-}
-
-/// The elements of a list.
-pub(super) fn list(answer: &Value) -> Vec<Value> {
-    answer["data"].as_array().cloned().unwrap_or_default()
-}
-
 /// Formats a value for people.
-pub(super) fn display(value: &Value) -> String {
-    match value {
+pub(super) fn display(value: &impl Serialize) -> String {
+    match json!(value) {
         Value::Null => "-".to_owned(),
-        Value::String(text) => printable(text),
+        Value::String(text) => printable(&text),
         other => printable_json(&other.to_string()),
     }
-}
-
-/// Returns the number of the node whose API is called. It may differ from `node.id` in its file.
-pub(super) fn called(api: &ApiArgs) -> Result<u64, String> {
-    let config = api.ask("GET", "/api/v1/config")?;
-    let number = config["node"]["id"].as_u64();
-    number.ok_or_else(|| "the node does not report its number".to_owned())
 }
 
 /// Percent-encodes characters that a path or a query cannot have (RFC 3986 §2.3).
@@ -295,16 +262,25 @@ fn text_of(url: &str, mut response: Response<Body>) -> Result<String, String> {
     text.map_err(|error| format!("{url}: {error}"))
 }
 
+#[derive(Deserialize)]
+struct ShownRefusal {
+    detail: String,
+    field: Option<String>,
+}
+
 /// The description in a problem document (RFC 9457), after the place of the mistake if there is
 /// one.
 fn described(answer: &str) -> String {
-    let problem: Value = serde_json::from_str(answer).unwrap_or(Value::Null);
-    let detail = problem["detail"].as_str().unwrap_or(answer);
+    // A proxy may answer with any text.
+    let Ok(problem) = serde_json::from_str::<ShownRefusal>(answer) else {
+        return answer.to_owned();
+    };
+    let detail = problem.detail.as_str();
     // The field is "/" for the whole body. If the description names a fence, it also has the place
     // in words.
     let is_needed =
         |field: &&str| *field != "/" && !(field.starts_with('/') && detail.starts_with("fence "));
-    match problem["field"].as_str().filter(is_needed) {
+    match problem.field.as_deref().filter(is_needed) {
         Some(field) => format!("{field}: {detail}"),
         None => detail.to_owned(),
     }

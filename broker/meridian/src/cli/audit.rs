@@ -1,11 +1,11 @@
 //! `meridian audit`: the last changes that were made through the HTTP API.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use clap::Args;
+use serde::Deserialize;
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped};
+use super::api::{ApiArgs, escaped};
+use super::table::{cells, print_table, utc_time};
 
 #[derive(Debug, Args)]
 pub(super) struct AuditArgs {
@@ -19,26 +19,52 @@ pub(super) struct AuditArgs {
     api: ApiArgs,
 }
 
+#[derive(Deserialize)]
+struct ShownAudit {
+    data: Vec<ShownChange>,
+    meta: ShownAuditMeta,
+}
+
+#[derive(Deserialize)]
+struct ShownAuditMeta {
+    missing: Vec<u64>,
+}
+
+#[derive(Deserialize)]
+struct ShownChange {
+    ts: i64,
+    node: u64,
+    user: Option<String>,
+    address: String,
+    action: String,
+    object: String,
+    result: String,
+}
+
 pub(super) fn run(args: &AuditArgs) -> CommandResult {
     let mut path = format!("/api/v1/audit?limit={}", args.limit);
     if let Some(since) = &args.since {
         path.push_str(&format!("&since={}", escaped(since)));
     }
     let answer = args.api.get(&path)?;
-    if args.api.json {
-        print_stdout!("{answer}");
-        return Ok(());
-    }
-    print_stdout!("time\tnode\tuser\taddress\taction\tobject\tresult");
-    for change in answer["data"].as_array().into_iter().flatten() {
-        let ms = change["ts"].as_u64().unwrap_or_default();
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms));
-        let columns = ["node", "user", "address", "action", "object", "result"];
-        let cells = columns.map(|column| display(&change[column]));
-        print_stdout!("{time}\t{}", cells.join("\t"));
-    }
-    for node in answer["meta"]["missing"].as_array().into_iter().flatten() {
-        print_stderr!("meridian: node {node} did not answer; its changes are missing");
-    }
-    Ok(())
+    args.api.print(&answer, |audit: ShownAudit| {
+        let headings = [
+            "time", "node", "user", "address", "action", "object", "result",
+        ];
+        let row = |change: &ShownChange| {
+            cells![
+                utc_time(change.ts),
+                change.node,
+                change.user,
+                change.address,
+                change.action,
+                change.object,
+                change.result
+            ]
+        };
+        print_table(headings, audit.data.iter().map(row));
+        for node in audit.meta.missing {
+            print_stderr!("meridian: node {node} did not answer; its changes are missing");
+        }
+    })
 }

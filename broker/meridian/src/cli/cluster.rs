@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use meridian_api::answers::{NodeAnswer, ShardAnswer};
+use meridian_cluster::GroupReport;
 use meridian_cluster::copies::Copies;
-use serde_json::Value;
+use meridian_proto::NodeId;
 
 use super::CommandResult;
-use super::api::{ApiArgs, called, display, list, rows};
+use super::api::ApiArgs;
 use super::cluster_status::{groups, lag, status};
 use super::promotion::{self, PromoteArgs};
 use super::recovery::{self, LocalNode};
+use super::table::{cells, print_list};
 use super::wait::Wait;
 
 /// Entries that a node may lack and still count as up to date: some are always in transit.
@@ -123,86 +126,98 @@ fn member(text: &str) -> Result<NodeArgument, String> {
 }
 
 impl Of {
-    fn number(&self) -> Result<u64, String> {
+    fn number(&self) -> Result<NodeId, String> {
         match self.node {
-            NodeArgument::Number(number) => Ok(number),
-            NodeArgument::Called => called(&self.api),
+            NodeArgument::Number(number) => Ok(NodeId(number)),
+            NodeArgument::Called => self.api.called(),
         }
     }
 }
 
 pub(super) fn node(NodeCommand::List(api): NodeCommand) -> CommandResult {
-    rows(
-        &api,
-        "/api/v1/nodes",
-        &[
-            "id",
-            "up",
-            "address",
-            "zone",
-            "version",
-            "uptime_s",
-            "connections",
-        ],
-    )
+    let headings = [
+        "id",
+        "up",
+        "address",
+        "zone",
+        "version",
+        "uptime_s",
+        "connections",
+    ];
+    let answer = api.list("/api/v1/nodes")?;
+    print_list(&api, &answer, headings, |node: NodeAnswer| {
+        let report = node.report.as_ref();
+        cells![
+            node.id,
+            node.up,
+            node.address,
+            node.zone,
+            report.map(|report| &report.version),
+            report.map(|report| report.uptime_s),
+            report.map(|report| report.connections)
+        ]
+    })
 }
 
 /// The reason why a node is not yet a member with all its replicas.
-fn missing_of(id: u64, nodes: &[Value]) -> Option<String> {
-    let Some(node) = nodes.iter().find(|node| node["id"] == id) else {
-        let renumbered = nodes.iter().find(|node| node["configured_id"] == id);
+fn missing_of(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
+    let Some(node) = nodes.iter().find(|node| node.id == id) else {
+        let renumbered = nodes.iter().find(|node| node.configured_id() == Some(id));
         return Some(match renumbered {
             Some(node) => format!(
                 "the node with node.id = {id} in its configuration has joined as node {now}: write {now}",
-                now = node["id"]
+                now = node.id
             ),
             None => {
                 format!("node {id} is not a member yet: start it with a member in cluster.seeds")
             }
         });
     };
-    if node["up"] != true {
+    let Some(report) = &node.report else {
         return Some(format!("node {id} is a member, but does not answer"));
-    }
-    let groups = node["groups"].as_array().into_iter().flatten();
-    let without = groups.filter(|group| {
-        let has = |role: &str| group[role].get(id.to_string()).is_some();
-        group["has_replica"] != false && !has("voters") && !has("learners")
-    });
-    let mut without: Vec<String> = without.map(|group| display(&group["group"])).collect();
-    without.extend(names(&node["replicas_gaining"]));
+    };
+    let without = report
+        .groups
+        .iter()
+        .filter(|group| group.has_replica && !is_member(id, group));
+    let mut without: Vec<String> = without.map(|group| group.group.clone()).collect();
+    without.extend_from_slice(&report.replicas.replicas_gaining);
     if !without.is_empty() {
         return Some(format!(
             "node {id} has no replica of {} yet",
             without.join(", ")
         ));
     }
-    match lag(node, nodes) {
-        Some(lag) if lag > LAG_MAX => Some(format!("node {id} is {lag} log entries behind")),
-        Some(_) => None,
-        None => Some(format!("node {id} does not report its progress")),
-    }
+    let lag = lag(node, nodes).filter(|lag| *lag > LAG_MAX)?;
+    Some(format!("node {id} is {lag} log entries behind"))
 }
 
-fn names(list: &Value) -> impl Iterator<Item = String> {
-    list.as_array().into_iter().flatten().map(display)
+fn is_member(id: NodeId, group: &GroupReport) -> bool {
+    group.raft.voters.contains_key(&id) || group.raft.learners.contains_key(&id)
 }
 
 /// The reason why the replicas of a node do not fit its new role yet.
-fn unmoved(id: u64, role: Copies, nodes: &[Value]) -> Option<String> {
-    let node = nodes.iter().find(|node| node["id"] == id);
-    let Some(node) = node.filter(|node| node["up"] == true) else {
+fn unmoved(id: NodeId, role: Copies, nodes: &[NodeAnswer]) -> Option<String> {
+    let node = nodes.iter().find(|node| node.id == id);
+    let Some(NodeAnswer {
+        copies,
+        report: Some(report),
+        ..
+    }) = node
+    else {
         return Some(format!("node {id} does not answer"));
     };
-    if node["copies"] != role.name() || node["known_copies"] != role.name() {
+    let replicas = &report.replicas;
+    if *copies != role || replicas.known_copies != role {
         return Some(format!("node {id} does not know its new role yet"));
     }
-    let moving = |key: &str, state: &str| {
-        let shards = Vec::from_iter(names(&node[key])).join(", ");
+    let moving = |shards: &[String], state: &str| {
+        let shards = shards.join(", ");
         (!shards.is_empty()).then(|| format!("node {id} {state} {shards}"))
     };
     let dropping = "waits for the other replicas and for cluster.replica_drop_delay to delete";
-    moving("replicas_gaining", "is getting").or_else(|| moving("replicas_dropping", dropping))
+    moving(&replicas.replicas_gaining, "is getting")
+        .or_else(|| moving(&replicas.replicas_dropping, dropping))
 }
 
 fn copies(of: &Of, role: Copies, wait: &Wait) -> CommandResult {
@@ -210,18 +225,14 @@ fn copies(of: &Of, role: Copies, wait: &Wait) -> CommandResult {
     let done = format!(
         "node {node} has the replicas of its role: also write copies = \"{role}\" below [node] in its configuration"
     );
-    wait.until(&of.api, &done, |api| {
-        Ok(unmoved(node, role, &list(&api.list("/api/v1/nodes")?)))
-    })
+    wait.until(&of.api, &done, |api| Ok(unmoved(node, role, &api.nodes()?)))
 }
 
 fn join(of: &Of, wait: &Wait) -> CommandResult {
     let node = of.number()?;
     let done =
         format!("node {node} is a member and has replicas of all shards that it is to store");
-    wait.until(&of.api, &done, |api| {
-        Ok(missing_of(node, &list(&api.list("/api/v1/nodes")?)))
-    })
+    wait.until(&of.api, &done, |api| Ok(missing_of(node, &api.nodes()?)))
 }
 
 pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
@@ -232,21 +243,19 @@ pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
         ClusterCommand::Rebalance { wait, api } => {
             api.send("POST", "/api/v1/cluster/rebalance", None)?;
             wait.until(&api, "all replicas and leaders are in place", |api| {
-                Ok(unsettled(&list(&api.list("/api/v1/shards")?)))
+                Ok(unsettled(&api.shards()?))
             })
         }
         ClusterCommand::Drain { of, wait } => {
             let node = change(&of, "drain")?;
             let done = format!("node {node} is drained: it leads nothing, and can be stopped");
-            wait.until(&of.api, &done, |api| {
-                Ok(led_by(node, &list(&api.list("/api/v1/nodes")?)))
-            })
+            wait.until(&of.api, &done, |api| Ok(led_by(node, &api.nodes()?)))
         }
         ClusterCommand::Accept(of) => change(&of, "accept").map(|_| ()),
         ClusterCommand::Undrain(of) => change(&of, "undrain").map(|_| ()),
         ClusterCommand::Leave { of, wait } => {
             let node = change(&of, "leave")?;
-            if called(&of.api)? == node {
+            if of.api.called()? == node {
                 print_stdout!(
                     "node {node} is leaving; run `meridian cluster status` on another node to see when it can be stopped"
                 );
@@ -267,17 +276,17 @@ pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
 }
 
 /// Requests a change of a node. Returns its number.
-fn change(of: &Of, what: &str) -> Result<u64, String> {
+fn change(of: &Of, what: &str) -> Result<NodeId, String> {
     let node = of.number()?;
     of.api
         .send("POST", &format!("/api/v1/nodes/{node}/{what}"), None)?;
     Ok(node)
 }
 
-fn wait_until_out(node: u64, api: &ApiArgs, wait: &Wait, done: &str) -> CommandResult {
+fn wait_until_out(node: NodeId, api: &ApiArgs, wait: &Wait, done: &str) -> CommandResult {
     let last_leaving = Cell::new(Instant::now());
     wait.until(api, done, |api| {
-        let nodes = list(&api.list("/api/v1/nodes")?);
+        let nodes = api.nodes()?;
         match stays(node, &nodes) {
             Some(reason) if last_leaving.get().elapsed() >= LEAVING_TIMEOUT => return Err(reason),
             Some(_) => {}
@@ -289,13 +298,12 @@ fn wait_until_out(node: u64, api: &ApiArgs, wait: &Wait, done: &str) -> CommandR
 
 /// The reason why a node that was told to leave stays in the cluster. `None` while it is leaving,
 /// and when it has left.
-fn stays(id: u64, nodes: &[Value]) -> Option<String> {
-    let node = nodes.iter().find(|node| node["id"] == id)?;
-    if node["leaving"] != false {
+fn stays(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
+    let node = nodes.iter().find(|node| node.id == id)?;
+    if node.leaving {
         return None;
     }
-    let serves =
-        |other: &Value| other["id"] != id && other["leaving"] == false && other["standby"] != true;
+    let serves = |other: &NodeAnswer| other.id != id && !other.leaving && !other.standby;
     Some(if nodes.iter().any(serves) {
         format!(
             "node {id} stays in the cluster: `meridian cluster undrain` has stopped its removal"
@@ -308,9 +316,9 @@ fn stays(id: u64, nodes: &[Value]) -> Option<String> {
 }
 
 /// The groups that a drained node still leads, as any node reports them.
-fn led_by(id: u64, nodes: &[Value]) -> Option<String> {
-    let led = groups(nodes).filter(|group| group["leader"] == id);
-    let led: BTreeSet<String> = led.map(|group| display(&group["group"])).collect();
+fn led_by(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
+    let led = groups(nodes).filter(|group| group.raft.leader == Some(id));
+    let led: BTreeSet<String> = led.map(|group| group.group.clone()).collect();
     if led.is_empty() {
         return None;
     }
@@ -319,16 +327,13 @@ fn led_by(id: u64, nodes: &[Value]) -> Option<String> {
 }
 
 /// The reason why a leaving node is still in the cluster.
-fn kept_by(id: u64, nodes: &[Value]) -> Option<String> {
-    nodes.iter().find(|node| node["id"] == id)?;
-    let others: Vec<Value> = nodes
-        .iter()
-        .filter(|node| node["id"] != id)
-        .cloned()
-        .collect();
-    let has = |group: &&Value, role: &str| group[role].get(id.to_string()).is_some();
-    let kept = groups(&others).filter(|group| has(group, "voters") || has(group, "learners"));
-    let kept: BTreeSet<String> = kept.map(|group| display(&group["group"])).collect();
+fn kept_by(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
+    nodes.iter().find(|node| node.id == id)?;
+    let others = nodes.iter().filter(|node| node.id != id);
+    let kept = others
+        .flat_map(NodeAnswer::groups)
+        .filter(|group| is_member(id, group));
+    let kept: BTreeSet<String> = kept.map(|group| group.group.clone()).collect();
     if kept.is_empty() {
         return Some(format!(
             "node {id} has no replicas any more; removing it from the list of members"
@@ -339,34 +344,35 @@ fn kept_by(id: u64, nodes: &[Value]) -> Option<String> {
 }
 
 /// The shards that are not yet in their intended places.
-fn unsettled(shards: &[Value]) -> Option<String> {
-    let moving = shards.iter().filter(|shard| shard["settled"] == false);
-    let moving: Vec<String> = moving.map(|shard| display(&shard["shard"])).collect();
+fn unsettled(shards: &[ShardAnswer]) -> Option<String> {
+    let moving = shards.iter().filter(|shard| !shard.settled);
+    let moving: Vec<String> = moving.map(|shard| shard.shard.clone()).collect();
     (!moving.is_empty()).then(|| format!("still moving: {}", moving.join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::recorded;
 
     #[test]
     fn a_node_has_joined_when_it_has_a_copy_of_everything() {
         let group = |of: &Value, applied: u64| json!([{ "group": "hel", "learners": of, "voters": {}, "applied_index": applied }]);
         let nodes = |up: bool, learners: &Value, applied: u64| {
             [
-                json!({ "id": 1, "up": true, "groups": group(learners, 1000) }),
-                json!({ "id": 2, "up": up, "groups": group(learners, applied) }),
+                recorded::node(json!({ "id": 1, "up": true, "groups": group(learners, 1000) })),
+                recorded::node(json!({ "id": 2, "up": up, "groups": group(learners, applied) })),
             ]
         };
         let member = json!({ "2": "a" });
-        let missing = |nodes: &[Value]| missing_of(2, nodes).unwrap_or_default();
+        let missing = |nodes: &[NodeAnswer]| missing_of(NodeId(2), nodes).unwrap_or_default();
         assert!(missing(&nodes(true, &member, 0)[..1]).contains("not a member yet"));
         assert!(missing(&nodes(false, &member, 1000)).contains("does not answer"));
         assert!(missing(&nodes(true, &json!({}), 1000)).contains("no replica of hel"));
         assert!(missing(&nodes(true, &member, 900)).contains("100 log entries behind"));
-        assert_eq!(missing_of(2, &nodes(true, &member, 999)), None);
+        assert_eq!(missing_of(NodeId(2), &nodes(true, &member, 999)), None);
     }
 
     #[test]
@@ -374,18 +380,26 @@ mod tests {
         let group = |leader: u64, voters: &Value| json!([{ "group": "hel", "leader": leader, "voters": voters }]);
         let nodes = |leader: u64, voters: &Value| {
             [
-                json!({ "id": 1, "groups": group(leader, voters) }),
-                json!({ "id": 2, "groups": group(2, &json!({ "2": "b" })) }),
+                recorded::node(json!({ "id": 1, "groups": group(leader, voters) })),
+                recorded::node(json!({ "id": 2, "groups": group(2, &json!({ "2": "b" })) })),
             ]
         };
         let both = nodes(2, &json!({ "1": "a", "2": "b" }));
-        assert_eq!(led_by(2, &both).as_deref(), Some("node 2 still leads hel"));
-        assert_eq!(led_by(3, &both), None);
-        assert!(kept_by(2, &both).is_some_and(|reason| reason.ends_with("replicas of hel")));
+        assert_eq!(
+            led_by(NodeId(2), &both).as_deref(),
+            Some("node 2 still leads hel")
+        );
+        assert_eq!(led_by(NodeId(3), &both), None);
+        assert!(
+            kept_by(NodeId(2), &both).is_some_and(|reason| reason.ends_with("replicas of hel"))
+        );
         let left = nodes(1, &json!({ "1": "a" }));
-        assert!(kept_by(2, &left).is_some(), "it is in the list still");
-        assert_eq!(kept_by(2, &left[..1]), None);
-        let shards = |settled: bool| [json!({ "shard": "hel", "settled": settled })];
+        assert!(
+            kept_by(NodeId(2), &left).is_some(),
+            "it is in the list still"
+        );
+        assert_eq!(kept_by(NodeId(2), &left[..1]), None);
+        let shards = |settled: bool| [recorded::shard(json!({ "settled": settled }))];
         assert_eq!(unsettled(&shards(true)), None);
         assert_eq!(
             unsettled(&shards(false)).as_deref(),
@@ -398,15 +412,19 @@ mod tests {
         let nodes = |leaving: [bool; 3]| {
             let node = |(id, leaving): (u64, bool)| {
                 // Node 3 stands by, and takes the place of no other node.
-                json!({ "id": id, "leaving": leaving, "standby": id == 3 })
+                recorded::node(json!({ "id": id, "leaving": leaving, "standby": id == 3 }))
             };
             Vec::from_iter((1..).zip(leaving).map(node))
         };
-        let reason = |leaving| stays(1, &nodes(leaving)).unwrap_or_default();
+        let reason = |leaving| stays(NodeId(1), &nodes(leaving)).unwrap_or_default();
         assert!(reason([false, true, false]).ends_with("the last one cannot leave"));
         assert!(reason([false, false, false]).contains("cluster undrain"));
-        assert_eq!(stays(1, &nodes([true, true, false])), None);
-        assert_eq!(stays(4, &nodes([false, true, false])), None, "it has left");
+        assert_eq!(stays(NodeId(1), &nodes([true, true, false])), None);
+        assert_eq!(
+            stays(NodeId(4), &nodes([false, true, false])),
+            None,
+            "it has left"
+        );
     }
 
     #[test]

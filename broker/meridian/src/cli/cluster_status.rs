@@ -1,130 +1,146 @@
 //! `meridian cluster status`: the nodes and the shards on one screen, with the problems first.
 
-use meridian_api::find_problems;
+use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+
+use meridian_api::answers::{NodeAnswer, ShardAnswer};
+use meridian_cluster::{GroupReport, ReplicaReport};
+use meridian_proto::NodeId;
 use meridian_shard::META_GROUP;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, list};
-use super::cluster_load;
+use super::answers::read;
+use super::api::ApiArgs;
+use super::cluster_load::ShownLoad;
+use super::table::cells;
 use super::terminal::{counted, printable};
 
+const LOAD_PATH: &str = "/api/v1/cluster/load";
+
+/// Only the text is read, because a newer node may know more kinds of problems.
+#[derive(Deserialize)]
+struct ShownProblem {
+    text: String,
+}
+
+/// The warnings of the configuration, which only operators and admins get.
+#[derive(Deserialize)]
+struct ShownWarnings {
+    warnings: Option<Value>,
+}
+
+fn print_json(api: &ApiArgs) -> CommandResult {
+    let ShownWarnings { warnings } = read(&api.get("/api/v1/config")?)?;
+    let shards: Vec<Value> = api.all("/api/v1/shards")?;
+    let nodes: Vec<Value> = api.all("/api/v1/nodes")?;
+    let load = api.get(LOAD_PATH)?;
+    let status = json!({ "nodes": nodes, "shards": shards, "load": load, "warnings": warnings });
+    print_stdout!("{status}");
+    Ok(())
+}
+
 pub(super) fn status(api: &ApiArgs) -> CommandResult {
-    let config = api.get("/api/v1/config")?;
-    let shards = list(&api.list("/api/v1/shards")?);
     if api.json {
-        let nodes = list(&api.list("/api/v1/nodes")?);
-        let (load, warnings) = (cluster_load::read(api)?, &config["warnings"]);
-        let status =
-            json!({ "nodes": nodes, "shards": shards, "load": load, "warnings": warnings });
-        print_stdout!("{status}");
-        return Ok(());
+        return print_json(api);
     }
+    let shards = api.shards()?;
     // These routes wait for nodes that do not answer, so they are called at the same time.
-    let (nodes, reported, load) = std::thread::scope(|scope| {
-        let reported = scope.spawn(|| api.get_unless("/api/v1/problems", 404));
-        let load = scope.spawn(|| cluster_load::read(api));
-        (api.list("/api/v1/nodes"), reported.join(), load.join())
+    let (nodes, problems, load) = std::thread::scope(|scope| {
+        let problems = scope.spawn(|| api.all::<ShownProblem>("/api/v1/problems"));
+        let load = scope.spawn(|| api.get(LOAD_PATH));
+        (api.nodes(), problems.join(), load.join())
     });
-    let load = load.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    let nodes = list(&nodes?);
-    let problems = match reported.unwrap_or_else(|panic| std::panic::resume_unwind(panic))? {
-        Some(answer) => Vec::from_iter(list(&answer).iter().map(|one| display(&one["text"]))),
-        // A node of release 56a3658 lacks the route. Only operators may read its sinks.
-        None => {
-            let sinks = api.get_unless("/api/v1/sinks", 403)?.unwrap_or_default();
-            let found = find_problems(&nodes, &shards, &list(&sinks), &config);
-            found.iter().map(|one| printable(&one.text)).collect()
-        }
-    };
-    let up = nodes.iter().filter(|node| node["up"] == true).count();
+    let load: ShownLoad = read(&load.unwrap_or_else(|panic| resume_unwind(panic))?)?;
+    let nodes = nodes?;
+    let problems = problems.unwrap_or_else(|panic| resume_unwind(panic))?;
+    let up = nodes.iter().filter(|node| node.up).count();
     print_stdout!(
         "{}, {up} up; {}",
         counted(nodes.len(), "node"),
         counted(shards.len(), "shard")
     );
     for problem in problems {
-        print_stdout!("! {problem}");
+        print_stdout!("! {}", printable(&problem.text));
     }
-    let (mut of_nodes, mut of_shards) = (
-        node_table(&nodes, &shards),
-        shard_table(&nodes, &shards, load.as_ref()),
-    );
-    if let Some(load) = &load {
-        cluster_load::add_columns(load, &mut of_nodes, &mut of_shards);
-    }
-    print_stdout!("\n{}\n\n{}", aligned(&of_nodes), aligned(&of_shards));
-    if let Some(load) = &load {
-        print_stdout!("\n{}", cluster_load::advice(load));
-    }
+    print_stdout!("\n{}", aligned(&node_table(&nodes, &shards, &load)));
+    print_stdout!("\n{}", aligned(&shard_table(&nodes, &shards, &load)));
+    print_stdout!("\n{}", load.advice());
     Ok(())
 }
 
-fn node_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
+fn node_table(nodes: &[NodeAnswer], shards: &[ShardAnswer], load: &ShownLoad) -> Vec<Vec<String>> {
     let mut table = vec![text_row(&[
         "node", "state", "leads", "lag", "clients", "zone", "address", "version", "copies",
-        "replicas",
+        "replicas", "work",
     ])];
     table.extend(nodes.iter().map(|node| {
-        let leads = shards.iter().filter(|shard| shard["leader"] == node["id"]);
-        vec![
-            display(&node["id"]),
-            state(node).to_owned(),
-            leads.count().to_string(),
-            lag(node, nodes).map_or("-".to_owned(), |lag| lag.to_string()),
-            display(&node["connections"]),
-            display(&node["zone"]),
-            display(&node["address"]),
-            display(&node["version"]),
-            display(&node["copies"]),
-            replicas_of(node),
-        ]
+        let report = node.report.as_ref();
+        Vec::from(cells![
+            node.id,
+            state(node),
+            leads(node, shards),
+            lag(node, nodes),
+            report.map(|report| report.connections),
+            node.zone,
+            node.address,
+            report.map(|report| &report.version),
+            node.copies,
+            report.map(|report| replicas_of(&report.replicas)),
+            load.work(node.id)
+        ])
     }));
     table
 }
 
+/// The number of shards that a node leads.
+pub(super) fn leads(node: &NodeAnswer, shards: &[ShardAnswer]) -> usize {
+    let leaders = shards.iter().filter_map(|shard| shard.raft.leader);
+    leaders.filter(|leader| *leader == node.id).count()
+}
+
 /// The number of replicas that a node uses, and of those that come and go: `7 (+2, -1)`.
-fn replicas_of(node: &Value) -> String {
-    let count = |key: &str| node[key].as_array().map_or(0, Vec::len);
-    let in_use = display(&node["replicas"]);
-    match (count("replicas_gaining"), count("replicas_dropping")) {
-        (0, 0) => in_use,
+fn replicas_of(node: &ReplicaReport) -> String {
+    let in_use = node.replicas;
+    match (node.replicas_gaining.len(), node.replicas_dropping.len()) {
+        (0, 0) => in_use.to_string(),
         (gaining, dropping) => format!("{in_use} (+{gaining}, -{dropping})"),
     }
 }
 
 /// The shards, below the meta group.
-fn shard_table(nodes: &[Value], shards: &[Value], load: Option<&Value>) -> Vec<Vec<String>> {
+fn shard_table(nodes: &[NodeAnswer], shards: &[ShardAnswer], load: &ShownLoad) -> Vec<Vec<String>> {
     let mut table = vec![text_row(&[
         "shard", "leader", "voters", "learners", "applied", "devices", "sessions", "retained",
-        "events", "placed",
+        "events", "placed", "fixes/s",
     ])];
-    let meta =
-        groups(nodes).find(|group| group["group"] == META_GROUP && !group["leader"].is_null());
+    let meta = groups(nodes).find(|group| group.group == META_GROUP && group.raft.leader.is_some());
     table.extend(meta.map(|meta| {
-        let mut row = vec![
-            META_GROUP.to_owned(),
-            display(&meta["leader"]),
-            replicas(&meta["voters"]),
-            replicas(&meta["learners"]),
-            display(&meta["applied_index"]),
-        ];
+        let mut row = Vec::from(cells![
+            META_GROUP,
+            meta.raft.leader,
+            replicas(&meta.raft.voters),
+            replicas(&meta.raft.learners),
+            meta.raft.applied_index
+        ]);
         row.resize(table[0].len(), "-".to_owned());
         row
     }));
     table.extend(shards.iter().map(|shard| {
-        vec![
-            display(&shard["shard"]),
-            display(&shard["leader"]),
-            replicas(&shard["voters"]),
-            replicas(&shard["learners"]),
-            display(&shard["applied_index"]),
-            display(&shard["devices"]),
-            display(&shard["sessions"]),
-            display(&shard["retained"]),
-            display(&shard["events_next"]),
-            placed(shard, cluster_load::is_balanced(load, shard)).to_owned(),
-        ]
+        Vec::from(cells![
+            shard.shard,
+            shard.raft.leader,
+            replicas(&shard.raft.voters),
+            replicas(&shard.raft.learners),
+            shard.raft.applied_index,
+            shard.devices,
+            shard.sessions,
+            shard.retained,
+            shard.events_next,
+            placed(shard, load.is_balanced(&shard.shard)),
+            load.fix_rate(&shard.shard)
+        ])
     }));
     table
 }
@@ -134,9 +150,8 @@ pub(super) fn text_row(cells: &[&str]) -> Vec<String> {
 }
 
 /// The number of voters or learners, and their ids: `3 (1,2,3)`.
-fn replicas(members: &Value) -> String {
-    let ids = members.as_object().into_iter().flatten();
-    let ids: Vec<&str> = ids.map(|(id, _)| id.as_str()).collect();
+fn replicas(members: &BTreeMap<NodeId, String>) -> String {
+    let ids: Vec<String> = members.keys().map(NodeId::to_string).collect();
     if ids.is_empty() {
         "0".to_owned()
     } else {
@@ -145,11 +160,8 @@ fn replicas(members: &Value) -> String {
 }
 
 /// Whether a shard was placed by hand, by its load or by rule.
-fn placed(shard: &Value, is_balanced: bool) -> &'static str {
-    let by_hand = !shard["placed_leader"].is_null()
-        || shard["placed_voters"]
-            .as_array()
-            .is_some_and(|placed| !placed.is_empty());
+fn placed(shard: &ShardAnswer, is_balanced: bool) -> &'static str {
+    let by_hand = shard.placed_leader.is_some() || !shard.placed_voters.is_empty();
     match (by_hand, is_balanced) {
         (true, _) => "by hand",
         (false, true) => "by load",
@@ -157,39 +169,31 @@ fn placed(shard: &Value, is_balanced: bool) -> &'static str {
     }
 }
 
-pub(super) fn state(node: &Value) -> &'static str {
-    if node["not_ready"]["code"] == "removed" {
+pub(super) fn state(node: &NodeAnswer) -> &'static str {
+    if node.not_ready_code() == Some("removed") {
         return "removed";
     }
-    match (&node["up"], &node["leaving"], &node["draining"]) {
-        (Value::Bool(false), ..) => "DOWN",
-        (_, Value::Bool(true), _) => "leaving",
-        (.., Value::Bool(true)) => "draining",
-        _ if node["standby"] == true => "standby",
+    match node {
+        NodeAnswer { up: false, .. } => "DOWN",
+        NodeAnswer { leaving: true, .. } => "leaving",
+        NodeAnswer { draining: true, .. } => "draining",
+        NodeAnswer { standby: true, .. } => "standby",
         _ => "up",
     }
 }
 
 /// The groups of the cluster as the nodes report them, once for every node that does.
-pub(super) fn groups(nodes: &[Value]) -> impl Iterator<Item = &Value> {
-    nodes
-        .iter()
-        .filter_map(|node| node["groups"].as_array())
-        .flatten()
+pub(super) fn groups(nodes: &[NodeAnswer]) -> impl Iterator<Item = &GroupReport> {
+    nodes.iter().flat_map(NodeAnswer::groups)
 }
 
 /// Entries of all groups that other nodes have applied and this one has not.
-pub(super) fn lag(node: &Value, nodes: &[Value]) -> Option<u64> {
-    let applied = |node: &Value, group: &Value| {
-        let mut groups = node["groups"].as_array()?.iter();
-        groups.find(|found| found["group"] == group["group"])?["applied_index"].as_u64()
-    };
-    let groups = node["groups"].as_array()?.iter();
-    let replicas = groups.filter(|group| group["has_replica"] != false);
-    let behind = replicas.map(|group| {
-        let most = nodes.iter().filter_map(|other| applied(other, group)).max();
-        most.unwrap_or(0)
-            .saturating_sub(group["applied_index"].as_u64().unwrap_or(0))
+pub(super) fn lag(node: &NodeAnswer, nodes: &[NodeAnswer]) -> Option<u64> {
+    let own = node.report.as_ref()?.groups.iter();
+    let behind = own.filter(|group| group.has_replica).map(|group| {
+        let same = groups(nodes).filter(|other| other.group == group.group);
+        let most = same.map(|other| other.raft.applied_index).max();
+        most.unwrap_or(0).saturating_sub(group.raft.applied_index)
     });
     Some(behind.sum())
 }
@@ -220,28 +224,32 @@ pub(super) fn aligned(table: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::recorded;
 
     #[test]
     fn the_cells_of_nodes_and_shards() {
         let group = |applied: u64| json!([{ "group": "hel", "applied_index": applied }]);
         let nodes = [
-            json!({ "id": 1, "up": true, "groups": group(9) }),
-            json!({ "id": 2, "up": false }),
-            json!({ "id": 3, "up": true, "draining": true, "groups": group(4) }),
-            json!({ "id": 4, "up": true, "standby": true }),
+            recorded::node(json!({ "id": 1, "up": true, "groups": group(9) })),
+            recorded::node(json!({ "id": 2, "up": false })),
+            recorded::node(json!({ "id": 3, "up": true, "draining": true, "groups": group(4) })),
+            recorded::node(json!({ "id": 4, "up": true, "standby": true, "groups": [] })),
         ];
         let states = ["up", "DOWN", "draining", "standby"];
         assert_eq!(nodes.each_ref().map(state), states);
         assert_eq!(lag(&nodes[2], &nodes), Some(5));
         assert_eq!(lag(&nodes[1], &nodes), None);
-        assert_eq!(placed(&json!({ "shard": "hel" }), false), "by rule");
+        assert_eq!(placed(&recorded::shard(json!({})), false), "by rule");
         let members = ["1 (1)", "3 (1,2,7)", "0"];
         let given = [
             json!({"1": "a"}),
             json!({"1": "a", "2": "b", "7": "c"}),
             json!({}),
         ];
-        assert_eq!(given.each_ref().map(replicas), members);
+        assert_eq!(
+            given.map(|ids| replicas(&serde_json::from_value(ids).unwrap())),
+            members
+        );
     }
 
     #[test]

@@ -3,19 +3,50 @@
 use std::collections::BTreeMap;
 
 use meridian_auth::{Grant, UserRecord};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, list};
+use super::answers::read;
+use super::api::{ApiArgs, display, escaped};
 use super::tenants::{list_filter, with_tenant};
 use super::terminal::{counted, printable};
 
-fn path(name: &str) -> String {
-    format!("/api/v1/users/{}", escaped(name))
+#[derive(Deserialize)]
+struct ShownUser {
+    name: String,
+    /// `None` for a user without a role.
+    #[serde(flatten)]
+    grant: Option<Grant>,
+    in_file: bool,
 }
 
-fn grant_in(user: &Value) -> Option<Grant> {
-    serde_json::from_value(user.clone()).ok()
+#[derive(Deserialize)]
+struct ShownSession {
+    sign_in: bool,
+}
+
+/// The answer of `POST accounts`.
+#[derive(Deserialize)]
+pub(super) struct StoredAccounts {
+    pub(super) users: StoredCounts,
+    pub(super) rules: StoredCounts,
+    pub(super) users_in_file: u64,
+}
+
+/// The effect of an import on the records of one kind.
+#[derive(Deserialize)]
+pub(super) struct StoredCounts {
+    pub(super) added: u64,
+    pub(super) changed: u64,
+    pub(super) unchanged: u64,
+    /// An import of vehicles removes none, and lacks this member.
+    #[serde(default)]
+    pub(super) removed: u64,
+}
+
+fn path(name: &str) -> String {
+    format!("/api/v1/users/{}", escaped(name))
 }
 
 fn set_grant(user: &mut Value, grant: Option<&Grant>) {
@@ -25,8 +56,8 @@ fn set_grant(user: &mut Value, grant: Option<&Grant>) {
     }
 }
 
-fn warn_of_file(name: &str, user: &Value) {
-    if user["in_file"] == true {
+fn warn_of_file(name: &str, user: &ShownUser) {
+    if user.in_file {
         print_stderr!(
             "meridian: auth.users_file also has {}, and the file counts: remove the user there",
             printable(name)
@@ -36,7 +67,7 @@ fn warn_of_file(name: &str, user: &Value) {
 
 /// Whether the API requires credentials.
 pub(super) fn requires_sign_in(api: &ApiArgs) -> Result<bool, String> {
-    Ok(api.get("/api/v1/session")?["sign_in"] == true)
+    Ok(read::<ShownSession>(&api.get("/api/v1/session")?)?.sign_in)
 }
 
 /// Says that the first role has closed the API.
@@ -62,10 +93,11 @@ pub(super) fn put(
         set_grant(&mut body, grant.as_ref());
     }
     let closes_api = matches!(grant, Some(Some(_))) && !requires_sign_in(api)?;
-    let user = api.exchange("PUT", &path(name), &body)?;
+    let answer = api.exchange("PUT", &path(name), &body)?;
+    let user: ShownUser = read(&answer)?;
     match api.json {
-        true => print_stdout!("{user}"),
-        false => print_stdout!("user {} was saved in the cluster", display(&user["name"])),
+        true => print_stdout!("{answer}"),
+        false => print_stdout!("user {} was saved in the cluster", display(&user.name)),
     }
     warn_of_file(name, &user);
     if closes_api {
@@ -75,7 +107,7 @@ pub(super) fn put(
 }
 
 pub(super) fn remove(api: &ApiArgs, name: &str) -> CommandResult {
-    let user = api.get(&path(name))?;
+    let user = read(&api.get(&path(name))?)?;
     api.send("DELETE", &path(name), None)?;
     print_stdout!("user {} was removed from the cluster", printable(name));
     warn_of_file(name, &user);
@@ -83,7 +115,7 @@ pub(super) fn remove(api: &ApiArgs, name: &str) -> CommandResult {
 }
 
 pub(super) fn grant(api: &ApiArgs, name: &str) -> Result<Option<Grant>, String> {
-    Ok(grant_in(&api.get(&path(name))?))
+    Ok(read::<ShownUser>(&api.get(&path(name))?)?.grant)
 }
 
 /// The roles of all users, by name.
@@ -92,9 +124,8 @@ pub(super) fn grants(
     tenant: Option<&str>,
 ) -> Result<BTreeMap<String, Option<Grant>>, String> {
     let path = format!("/api/v1/users?limit=10000{}", list_filter(tenant));
-    let users = list(&api.list(&path)?);
-    let entry = |user: &Value| Some((user["name"].as_str()?.to_owned(), grant_in(user)));
-    Ok(users.iter().filter_map(entry).collect())
+    let users = api.all::<ShownUser>(&path)?.into_iter();
+    Ok(users.map(|user| (user.name, user.grant)).collect())
 }
 
 /// Copies the users of a file into the cluster.
@@ -112,17 +143,18 @@ pub(super) fn import(
     let body = with_tenant(body, tenant);
     let closes_api = users.values().any(|user| user.grant.is_some()) && !requires_sign_in(api)?;
     let answer = api.exchange("POST", "/api/v1/accounts", &body)?;
-    let counts = &answer["users"];
+    let stored: StoredAccounts = read(&answer)?;
+    let counts = &stored.users;
     match api.json {
         true => print_stdout!("{answer}"),
         false => print_stdout!(
             "users: {} added, {} changed, {} unchanged",
-            counts["added"],
-            counts["changed"],
-            counts["unchanged"]
+            counts.added,
+            counts.changed,
+            counts.unchanged
         ),
     }
-    if let Some(count @ 1..) = answer["users_in_file"].as_u64() {
+    if let count @ 1.. = stored.users_in_file {
         print_stderr!(
             "meridian: auth.users_file also has {}, and the file counts: remove them there, on all nodes",
             counted(count, "user")

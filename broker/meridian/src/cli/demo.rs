@@ -14,10 +14,12 @@ use meridian_base::clock::wall_ms;
 use meridian_mqtt::packet::{QoS, Version};
 
 use super::CommandResult;
+use super::answers::read;
 use super::api::ApiArgs;
 use super::client::{ConnectOptions, MqttClient};
 use super::demo_journeys::{FENCES, JourneyStep, journeys};
 use super::demo_nodes::{DemoNodes, Ports};
+use super::http::ShownFences;
 use super::terminal::{counted, write_output};
 
 const REGION: &str = "hel";
@@ -146,11 +148,10 @@ fn introduce(args: &DemoArgs, fences: usize) {
 
 /// Puts the demo's fences, unless they exist. Returns their number.
 fn put_fences(api: &ApiArgs) -> Result<usize, String> {
-    let wanted: serde_json::Value =
-        serde_json::from_str(FENCES).map_err(|error| error.to_string())?;
-    let wanted = wanted["features"].as_array().map_or(0, Vec::len);
-    let known = api.get("/api/v1/fences")?;
-    let known = known["features"].as_array().map_or(0, Vec::len);
+    let wanted: ShownFences = serde_json::from_str(FENCES).map_err(|error| error.to_string())?;
+    let wanted = wanted.features.len();
+    let known: ShownFences = read(&api.get("/api/v1/fences")?)?;
+    let known = known.features.len();
     if known < wanted {
         api.send("PUT", "/api/v1/fences", Some(FENCES))?;
         return Ok(wanted);
@@ -255,18 +256,12 @@ async fn progress(http_port: u16, nodes: u16, published: Arc<AtomicU64>) {
 fn poll_progress(http_port: u16, nodes: u16) -> Option<(usize, u64, u64, i64)> {
     (0..nodes).find_map(|at| {
         let api = ApiArgs::at(format!("http://127.0.0.1:{}", http_port + at));
-        let nodes = api.get("/api/v1/nodes").ok()?;
-        let shards = api.get("/api/v1/shards").ok()?;
-        let sum = |name: &str| {
-            let shards = shards["data"].as_array().into_iter().flatten();
-            shards.filter_map(|shard| shard[name].as_u64()).sum()
-        };
-        let nodes = nodes["data"].as_array()?;
-        let up = nodes.iter().filter(|node| node["up"] == true).count();
-        let connections = nodes
-            .iter()
-            .filter_map(|node| node["connections"].as_i64())
-            .sum();
-        Some((up, sum("events_next"), sum("devices"), connections))
+        let (nodes, shards) = (api.nodes().ok()?, api.shards().ok()?);
+        let up = nodes.iter().filter(|node| node.up).count();
+        let events = shards.iter().map(|shard| shard.events_next).sum();
+        let devices = shards.iter().map(|shard| shard.devices as u64).sum();
+        let reports = nodes.iter().filter_map(|node| node.report.as_ref());
+        let connections = reports.map(|report| report.connections).sum();
+        Some((up, events, devices, connections))
     })
 }

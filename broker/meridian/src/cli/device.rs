@@ -1,10 +1,13 @@
 //! `meridian device`: the state of devices, and why their fixes count or not.
 
 use clap::Subcommand;
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Number, Value};
 
 use super::CommandResult;
+use super::answers::{elements, read};
 use super::api::{ApiArgs, display, escaped};
+use super::table::{cells, print_list, utc_time};
 use super::terminal::counted;
 
 #[derive(Debug, Subcommand)]
@@ -83,6 +86,52 @@ impl One {
     }
 }
 
+#[derive(Deserialize)]
+struct ShownDevice {
+    device: String,
+    region: String,
+    state: String,
+    motion: String,
+    age_s: i64,
+    fences: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct ShownFix {
+    heard: i64,
+    /// `None` if the fix has no readable time.
+    ts: Option<i64>,
+    result: String,
+    detail: String,
+}
+
+#[derive(Deserialize)]
+struct ShownTrip {
+    start: ShownMoment,
+    end: Option<ShownMoment>,
+    distance_m: f64,
+    stop_s: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct ShownMoment {
+    ts: i64,
+}
+
+#[derive(Deserialize)]
+struct ShownTrackPoint {
+    ts: i64,
+    lon: Number,
+    lat: Number,
+    region: String,
+}
+
+#[derive(Deserialize)]
+struct ShownDeletion {
+    devices: u64,
+    events: u64,
+}
+
 pub(super) fn run(command: DeviceCommand) -> CommandResult {
     match command {
         DeviceCommand::List {
@@ -132,25 +181,18 @@ fn list(api: &ApiArgs, conditions: [(&str, Option<String>); 4]) -> CommandResult
             path.push_str(&format!("&{name}={}", escaped(&value)));
         }
     }
+    let headings = ["device", "region", "state", "motion", "age", "fences"];
     let answer = api.list(&path)?;
-    if api.json {
-        print_stdout!("{answer}");
-        return Ok(());
-    }
-    print_stdout!("device\tregion\tstate\tmotion\tage\tfences");
-    for device in rows(&answer) {
-        let age = std::time::Duration::from_secs(device["age_s"].as_u64().unwrap_or(0));
-        print_stdout!(
-            "{}\t{}\t{}\t{}\t{}\t{}",
-            display(&device["device"]),
-            display(&device["region"]),
-            display(&device["state"]),
-            display(&device["motion"]),
-            humantime::format_duration(age),
-            fences(device)
-        );
-    }
-    Ok(())
+    print_list(api, &answer, headings, |device: ShownDevice| {
+        cells![
+            device.device,
+            device.region,
+            device.state,
+            device.motion,
+            duration(device.age_s.max(0)),
+            fences(&device)
+        ]
+    })
 }
 
 fn show(one: &One) -> CommandResult {
@@ -161,7 +203,7 @@ fn show(one: &One) -> CommandResult {
     }
     for (name, value) in device.as_object().into_iter().flatten() {
         match name.as_str() {
-            "fences" => print_stdout!("fences\t{}", fences(&device)),
+            "fences" => print_stdout!("fences\t{}", fences(&read(&device)?)),
             _ => print_stdout!("{name}\t{}", display(value)),
         }
     }
@@ -185,10 +227,12 @@ fn explain(one: &One) -> CommandResult {
 /// # Errors
 /// If there are none: the possible reasons, and the next step.
 fn explanation(device: &str, answer: &Value) -> Result<Vec<String>, String> {
-    let fixes: Vec<String> = rows(answer)
+    let fixes: Vec<String> = elements::<ShownFix>(answer)?
+        .iter()
         .map(|fix| {
-            let (result, detail) = (display(&fix["result"]), display(&fix["detail"]));
-            format!("{}\t{result}\t{detail}", time(fix))
+            let (result, detail) = (display(&fix.result), display(&fix.detail));
+            let time = utc_time(fix.ts.filter(|ts| *ts >= 0).unwrap_or(fix.heard));
+            format!("{time}\t{result}\t{detail}")
         })
         .collect();
     if fixes.is_empty() {
@@ -210,30 +254,15 @@ fn trips(one: &One, since: Option<&str>) -> CommandResult {
         path.push_str(&format!("since={}", escaped(since)));
     }
     let answer = one.api.get(&path)?;
-    if one.api.json {
-        print_stdout!("{answer}");
-        return Ok(());
-    }
-    print_stdout!("start\tend\tdistance\tstop");
-    for trip in rows(&answer) {
-        let distance_km = trip["distance_m"].as_f64().unwrap_or(0.0) / 1000.0;
-        let stop = trip["stop_s"].as_u64().map_or_else(
-            || "-".to_owned(),
-            |stop_s| {
-                let stop = std::time::Duration::from_secs(stop_s);
-                humantime::format_duration(stop).to_string()
-            },
-        );
-        let end = match &trip["end"] {
-            Value::Null => "-".to_owned(),
-            end => time(end),
-        };
-        print_stdout!(
-            "{}\t{end}\t{distance_km:.1} km\t{stop}",
-            time(&trip["start"])
-        );
-    }
-    Ok(())
+    let headings = ["start", "end", "distance", "stop"];
+    print_list(&one.api, &answer, headings, |trip: ShownTrip| {
+        cells![
+            utc_time(trip.start.ts),
+            trip.end.map(|end| utc_time(end.ts)),
+            format!("{:.1} km", trip.distance_m / 1000.0),
+            trip.stop_s.and_then(duration)
+        ]
+    })
 }
 
 /// Lists the reported positions between the `times`: parameters of the query, with their values.
@@ -247,42 +276,23 @@ fn track(one: &One, times: [(&str, Option<String>); 2]) -> CommandResult {
         }
     }
     let answer = one.api.list(&path)?;
-    if one.api.json {
-        print_stdout!("{answer}");
-        return Ok(());
-    }
-    print_stdout!("time\tlon,lat\tregion");
-    for position in rows(&answer) {
-        print_stdout!(
-            "{}\t{},{}\t{}",
-            time(position),
-            position["lon"],
-            position["lat"],
-            display(&position["region"])
-        );
-    }
-    Ok(())
+    let headings = ["time", "lon,lat", "region"];
+    print_list(&one.api, &answer, headings, |point: ShownTrackPoint| {
+        let place = format!("{},{}", point.lon, point.lat);
+        cells![utc_time(point.ts), place, point.region]
+    })
 }
 
 fn forget(api: &ApiArgs, path: &str) -> CommandResult {
     let done = api.ask("DELETE", path)?;
-    if api.json {
-        print_stdout!("{done}");
-    } else {
-        let count = |key: &str, noun| counted(done[key].as_u64().unwrap_or(0), noun);
-        let (devices, events) = (count("devices", "device"), count("events", "event"));
-        print_stdout!("{devices} deleted, with {events}");
-    }
-    Ok(())
+    api.print(&done, |done: ShownDeletion| {
+        let devices = counted(done.devices, "device");
+        print_stdout!("{devices} deleted, with {}", counted(done.events, "event"));
+    })
 }
 
-fn rows(answer: &Value) -> impl Iterator<Item = &Value> {
-    answer["data"].as_array().into_iter().flatten()
-}
-
-fn fences(device: &Value) -> String {
-    let fences = device["fences"].as_array().into_iter().flatten();
-    let fences: Vec<String> = fences.map(display).collect();
+fn fences(device: &ShownDevice) -> String {
+    let fences: Vec<String> = device.fences.iter().map(display).collect();
     if fences.is_empty() {
         "-".to_owned()
     } else {
@@ -290,11 +300,10 @@ fn fences(device: &Value) -> String {
     }
 }
 
-/// The time of a fix in UTC, or its arrival if it has none.
-fn time(fix: &Value) -> String {
-    let ms = fix["ts"].as_u64().or_else(|| fix["heard"].as_u64());
-    let since = std::time::Duration::from_millis(ms.unwrap_or(0));
-    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since).to_string()
+/// `1h 5m`; `None` for a negative duration.
+fn duration(seconds: i64) -> Option<String> {
+    let duration = std::time::Duration::from_secs(u64::try_from(seconds).ok()?);
+    Some(humantime::format_duration(duration).to_string())
 }
 
 #[cfg(test)]

@@ -5,13 +5,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use meridian_geo_engine::{FenceError, read_fence_file, with_ids_from};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::{Number, Value, json};
 
-use super::api::{ApiArgs, display, escaped, rows};
+use super::answers::{read, warn};
+use super::api::{ApiArgs, display, escaped};
 use super::progress::with_progress;
+use super::table::{cells, utc_time};
 use super::terminal::{counted, printable, printable_json};
 use super::{CommandResult, clients, wrong_usage};
-use std::time::{Duration, UNIX_EPOCH};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FenceSubcommand {
@@ -141,6 +143,27 @@ pub(super) enum ClientCommand {
     },
 }
 
+/// A GeoJSON FeatureCollection.
+#[derive(Deserialize)]
+pub(super) struct ShownFences {
+    pub(super) features: Vec<ShownFence>,
+}
+
+/// A feature is stored as its author wrote it, so its members may have any form.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ShownFence {
+    id: Option<Value>,
+    geometry: Value,
+    properties: Value,
+}
+
+impl ShownFence {
+    fn id(&self) -> &Value {
+        self.id.as_ref().unwrap_or(&self.properties["id"])
+    }
+}
+
 pub(super) fn fence(command: FenceSubcommand) -> CommandResult {
     match command {
         FenceSubcommand::List(api) => {
@@ -152,19 +175,9 @@ pub(super) fn fence(command: FenceSubcommand) -> CommandResult {
             if stdout().is_terminal() {
                 print_stdout!("id\ttype\tname");
             }
-            for feature in all["features"].as_array().into_iter().flatten() {
-                let properties = &feature["properties"];
-                let id = if feature["id"].is_null() {
-                    &properties["id"]
-                } else {
-                    &feature["id"]
-                };
-                print_stdout!(
-                    "{}\t{}\t{}",
-                    display(id),
-                    display(&feature["geometry"]["type"]),
-                    display(&properties["name"])
-                );
+            for fence in read::<ShownFences>(&all)?.features {
+                let row = cells![fence.id(), fence.geometry["type"], fence.properties["name"]];
+                print_stdout!("{}", row.join("\t"));
             }
             Ok(())
         }
@@ -248,6 +261,41 @@ fn read_fences(file: &Path, id_property: Option<&str>) -> Result<String, String>
     ))
 }
 
+#[derive(Deserialize)]
+struct ShownTrial {
+    dry_run: ShownCrossings,
+    rehearsal: Option<ShownRehearsal>,
+}
+
+#[derive(Deserialize)]
+struct ShownCrossings {
+    affected: u64,
+    devices: Vec<ShownCrossing>,
+}
+
+#[derive(Deserialize)]
+struct ShownCrossing {
+    device: String,
+    enters: Vec<String>,
+    leaves: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct ShownRehearsal {
+    since: i64,
+    count: u64,
+    alerts: Vec<ShownAlert>,
+    devices_left_out: u64,
+}
+
+#[derive(Deserialize)]
+struct ShownAlert {
+    ts: i64,
+    device: String,
+    r#type: String,
+    fence: String,
+}
+
 /// Shows what would change if the fences were put.
 fn try_fences(text: &str, replace: bool, since: Option<&str>, api: &ApiArgs) -> CommandResult {
     let method = if replace { "PUT" } else { "POST" };
@@ -257,47 +305,43 @@ fn try_fences(text: &str, replace: bool, since: Option<&str>, api: &ApiArgs) -> 
         print_stdout!("{answer}");
         return Ok(());
     }
-    warn(&answer);
-    print_rehearsal(&answer["rehearsal"]);
-    let changes = &answer["dry_run"];
-    for device in changes["devices"].as_array().into_iter().flatten() {
-        for (verb, fences) in [("enters", &device["enters"]), ("leaves", &device["leaves"])] {
-            for fence in fences.as_array().into_iter().flatten() {
-                print_stdout!("{} {verb} {}", display(&device["device"]), display(fence));
+    warn(&answer)?;
+    let trial: ShownTrial = read(&answer)?;
+    if let Some(rehearsal) = &trial.rehearsal {
+        print_rehearsal(rehearsal);
+    }
+    let changes = trial.dry_run;
+    for device in changes.devices {
+        for (verb, fences) in [("enters", &device.enters), ("leaves", &device.leaves)] {
+            for fence in fences {
+                print_stdout!("{} {verb} {}", display(&device.device), display(fence));
             }
         }
     }
     print_stdout!(
         "{} would enter or leave a fence; nothing was changed",
-        counted(changes["affected"].as_u64().unwrap_or(0), "device")
+        counted(changes.affected, "device")
     );
     Ok(())
 }
 
 /// Lists the alerts that fences would have given.
-fn print_rehearsal(rehearsal: &Value) {
-    let (Some(alerts), Some(count)) = (rehearsal["alerts"].as_array(), rehearsal["count"].as_u64())
-    else {
-        return;
-    };
-    let time = |ms: &Value| {
-        let since_epoch = Duration::from_millis(ms.as_u64().unwrap_or(0));
-        humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch)
-    };
+fn print_rehearsal(rehearsal: &ShownRehearsal) {
+    let (alerts, count) = (&rehearsal.alerts, rehearsal.count);
     for alert in alerts {
-        let [device, kind, fence] = ["device", "type", "fence"].map(|name| display(&alert[name]));
-        print_stdout!("{}  {device}  {kind}  {fence}", time(&alert["ts"]));
+        let [device, kind, fence] = cells![alert.device, alert.r#type, alert.fence];
+        print_stdout!("{}  {device}  {kind}  {fence}", utc_time(alert.ts));
     }
     let listed = match (alerts.len() as u64) < count {
         true => format!("; the first {} are listed", alerts.len()),
         false => String::new(),
     };
-    let since = time(&rehearsal["since"]);
+    let since = utc_time(rehearsal.since);
     print_stdout!(
         "The fences would have given {} since {since}{listed}",
         counted(count, "alert")
     );
-    if let Some(left_out @ 1..) = rehearsal["devices_left_out"].as_u64() {
+    if let left_out @ 1.. = rehearsal.devices_left_out {
         let left_out = counted(left_out, "device");
         print_stderr!("meridian: {left_out} could not be judged in time: choose a shorter time");
     }
@@ -311,7 +355,7 @@ fn put_fences(text: &str, replace: bool, api: &ApiArgs) -> CommandResult {
     let fences = counted(count, "fence");
     let state = || format!("still putting {fences}");
     let answer = with_progress(state, || api.send_text(method, "/api/v1/fences", text))?;
-    warn(&answer);
+    warn(&answer)?;
     if replace {
         if api.json {
             print_stdout!("{answer}");
@@ -320,21 +364,31 @@ fn put_fences(text: &str, replace: bool, api: &ApiArgs) -> CommandResult {
         }
         return Ok(());
     }
-    for feature in collection["features"].as_array().into_iter().flatten() {
-        let id = if feature["id"].is_null() {
-            &feature["properties"]["id"]
-        } else {
-            &feature["id"]
-        };
-        print_stdout!("{}", display(id));
+    for fence in read::<ShownFences>(&collection)?.features {
+        print_stdout!("{}", display(fence.id()));
     }
     Ok(())
 }
 
-fn warn(answer: &Value) {
-    for warning in answer["warnings"].as_array().into_iter().flatten() {
-        print_stderr!("meridian: {}", display(warning));
-    }
+#[derive(Deserialize)]
+struct ShownPositions {
+    data: Vec<ShownPosition>,
+    meta: Option<ShownPositionsMeta>,
+}
+
+#[derive(Deserialize)]
+struct ShownPositionsMeta {
+    hint: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct ShownPosition {
+    device: String,
+    region: String,
+    lon: Number,
+    lat: Number,
+    ts: i64,
+    distance_m: Option<f64>,
 }
 
 /// Asks the API for positions. Returns its address, and the answer as a list.
@@ -402,37 +456,34 @@ pub(super) fn position(command: PositionCommand) -> CommandResult {
         print_stdout!("{answer}");
         return Ok(());
     }
-    if let Some(hint) = answer["meta"]["hint"].as_str() {
-        print_stderr!("meridian: {}", printable(hint));
+    let positions: ShownPositions = read(&answer)?;
+    if let Some(hint) = positions.meta.and_then(|meta| meta.hint) {
+        print_stderr!("meridian: {}", printable(&hint));
     }
     // Scripts of earlier releases read the lines without a heading.
     let first = usize::from(!stdout().is_terminal());
-    for line in position_table(&answer).iter().skip(first) {
+    for line in position_table(&positions.data).iter().skip(first) {
         print_stdout!("{line}");
     }
     Ok(())
 }
 
 /// The lines of a table of positions. It has distances if the positions have them.
-fn position_table(answer: &Value) -> Vec<String> {
-    let positions = answer["data"].as_array().map(Vec::as_slice);
-    let positions = positions.unwrap_or_default();
-    let has_distances = positions
-        .iter()
-        .any(|found| found["distance_m"].is_number());
+fn position_table(positions: &[ShownPosition]) -> Vec<String> {
+    let has_distances = positions.iter().any(|found| found.distance_m.is_some());
     let distance = if has_distances { "\tdistance" } else { "" };
     let mut lines = vec![format!("device\tregion\tlon,lat\tts{distance}")];
     lines.extend(positions.iter().map(|found| {
-        let distance = found["distance_m"]
-            .as_f64()
+        let distance = found
+            .distance_m
             .map_or_else(String::new, |metres| format!("\t{metres:.0} m"));
         format!(
             "{}\t{}\t{},{}\t{}{distance}",
-            display(&found["device"]),
-            display(&found["region"]),
-            found["lon"],
-            found["lat"],
-            found["ts"]
+            display(&found.device),
+            display(&found.region),
+            found.lon,
+            found.lat,
+            found.ts
         )
     }));
     lines
@@ -449,17 +500,7 @@ pub(super) fn client(command: ClientCommand) -> CommandResult {
         ClientCommand::Show { id, api } => clients::show(&id, &api),
         ClientCommand::List {
             slow: true, api, ..
-        } => rows(
-            &api,
-            "/api/v1/clients?slow=true",
-            &[
-                "client_id",
-                "waiting_messages",
-                "waiting_bytes",
-                "behind_ms",
-                "dropped",
-            ],
-        ),
+        } => clients::list_slow(&api),
         ClientCommand::Kick {
             id,
             end_session,
@@ -495,13 +536,13 @@ mod tests {
         let mut found = json!({
             "device": "bike-1", "region": "hel", "lon": 24.9, "lat": 60.1, "ts": 5,
         });
-        let table = position_table(&json!({ "data": [found] }));
+        let table = position_table(&[read(&found).unwrap()]);
         assert_eq!(
             table,
             ["device\tregion\tlon,lat\tts", "bike-1\thel\t24.9,60.1\t5"]
         );
         found["distance_m"] = json!(12.4);
-        let table = position_table(&json!({ "data": [found] }));
+        let table = position_table(&[read(&found).unwrap()]);
         assert_eq!(
             table,
             [

@@ -1,12 +1,15 @@
 //! `meridian job`: one command to many devices.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, table};
+use super::answers::{AnswerList, elements, read};
+use super::api::{ApiArgs, display, escaped};
+use super::table::{cells, print_list, print_table, utc_time};
 
 const DEVICE_STATES: [&str; 6] = [
     "waiting",
@@ -91,6 +94,45 @@ pub(super) struct NewJobArgs {
     api: ApiArgs,
 }
 
+#[derive(Deserialize)]
+struct ShownJob {
+    id: String,
+    name: String,
+    state: String,
+    expires_ts: i64,
+    totals: ShownJobTotals,
+    payload: String,
+    target: Option<Value>,
+    include_later: bool,
+    only_while: Vec<String>,
+    by: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct ShownJobTotals {
+    devices: u64,
+    waiting: u64,
+    queued: u64,
+    delivered: u64,
+    answered: u64,
+    expired: u64,
+    unsent: u64,
+}
+
+#[derive(Deserialize)]
+struct ShownJobDevice {
+    device: String,
+    region: Option<String>,
+    state: String,
+    command: Option<ShownJobCommand>,
+}
+
+#[derive(Deserialize)]
+struct ShownJobCommand {
+    sent_ts: i64,
+    answer: Option<String>,
+}
+
 fn degrees<const N: usize>(text: &str) -> Result<[f64; N], String> {
     let read = |part: &str| part.trim().parse::<f64>().ok().filter(|n| n.is_finite());
     let numbers: Option<Vec<f64>> = text.split(',').map(read).collect();
@@ -103,22 +145,15 @@ pub(super) fn run(command: JobCommand) -> CommandResult {
         JobCommand::Add(new) => add(&new),
         JobCommand::List(api) => {
             let jobs = api.list("/api/v1/jobs")?;
-            match api.json {
-                true => print_stdout!("{jobs}"),
-                false => print_jobs(super::api::list(&jobs)),
-            }
-            Ok(())
+            api.print(&jobs, |jobs: AnswerList<ShownJob>| print_jobs(&jobs.data))
         }
         JobCommand::Show { id, state, api } => show(&id, state.as_deref(), &api),
         JobCommand::Cancel { id, api } => {
             let job = api.ask("POST", &format!("/api/v1/jobs/{}/cancel", escaped(&id)))?;
-            let (id, totals) = (display(&job["id"]), &job["totals"]);
-            let (unsent, all) = (&totals["unsent"], &totals["devices"]);
-            match api.json {
-                true => print_stdout!("{job}"),
-                false => print_stdout!("job {id} was cancelled; unsent: {unsent} of {all}"),
-            }
-            Ok(())
+            api.print(&job, |job: ShownJob| {
+                let (id, unsent, all) = (display(&job.id), job.totals.unsent, job.totals.devices);
+                print_stdout!("job {id} was cancelled; unsent: {unsent} of {all}");
+            })
         }
     }
 }
@@ -140,56 +175,70 @@ fn add(new: &NewJobArgs) -> CommandResult {
         "wait_for_connection": !new.no_wait_for_connection,
     });
     let job = new.api.exchange("POST", "/api/v1/jobs", &body)?;
-    let (id, count) = (display(&job["id"]), &job["totals"]["devices"]);
-    match new.api.json {
-        true => print_stdout!("{job}"),
-        false => {
-            print_stdout!("job {id} was added; devices: {count}. See `meridian job show {id}`")
-        }
-    }
-    Ok(())
+    new.api.print(&job, |job: ShownJob| {
+        let (id, count) = (display(&job.id), job.totals.devices);
+        print_stdout!("job {id} was added; devices: {count}. See `meridian job show {id}`");
+    })
 }
 
 fn show(id: &str, state: Option<&str>, api: &ApiArgs) -> CommandResult {
     let path = format!("/api/v1/jobs/{}", escaped(id));
     let mut job = api.get(&path)?;
     let query = state.map(|state| format!("?state={state}"));
-    let mut devices = api.list(&format!("{path}/devices{}", query.unwrap_or_default()))?;
+    let answer = api.list(&format!("{path}/devices{}", query.unwrap_or_default()))?;
     if api.json {
-        job["devices"] = devices["data"].take();
+        job["devices"] = Value::Array(elements(&answer)?);
         print_stdout!("{job}");
         return Ok(());
     }
-    for member in ["payload", "target", "include_later", "only_while", "by"] {
-        print_stdout!("{member}: {}", display(&job[member]));
-    }
+    let job: ShownJob = read(&job)?;
+    print_stdout!("payload: {}", display(&job.payload));
+    print_stdout!("target: {}", display(&job.target));
+    print_stdout!("include_later: {}", display(&job.include_later));
+    print_stdout!("only_while: {}", display(&job.only_while));
+    print_stdout!("by: {}", display(&job.by));
     print_stdout!();
-    print_jobs(vec![job]);
+    print_jobs(&[job]);
     print_stdout!();
-    for device in devices["data"].as_array_mut().into_iter().flatten() {
-        let command = device["command"].take();
-        device["sent"] = time(&command["sent_ts"]);
-        device["answer"] = command["answer"].clone();
-    }
-    table(&devices, &["device", "region", "state", "sent", "answer"]);
-    Ok(())
+    let headings = ["device", "region", "state", "sent", "answer"];
+    print_list(api, &answer, headings, |device: ShownJobDevice| {
+        let sent = device
+            .command
+            .as_ref()
+            .map(|command| utc_time(command.sent_ts));
+        let reply = device.command.and_then(|command| command.answer);
+        cells![device.device, device.region, device.state, sent, reply]
+    })
 }
 
-fn print_jobs(mut jobs: Vec<Value>) {
-    let totals = [&["devices"][..], &DEVICE_STATES].concat();
-    for job in &mut jobs {
-        job["expires"] = time(&job["expires_ts"]);
-        for total in &totals {
-            job[*total] = job["totals"][*total].take();
-        }
-    }
-    let columns = [&["id", "name", "state", "expires"][..], &totals].concat();
-    table(&json!({ "data": jobs }), &columns);
-}
-
-/// Epoch milliseconds as RFC 3339.
-fn time(ms: &Value) -> Value {
-    let time = ms.as_u64().map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
-    let text = time.map(|time| humantime::format_rfc3339_seconds(time).to_string());
-    text.into()
+fn print_jobs(jobs: &[ShownJob]) {
+    let headings = [
+        "id",
+        "name",
+        "state",
+        "expires",
+        "devices",
+        "waiting",
+        "queued",
+        "delivered",
+        "answered",
+        "expired",
+        "unsent",
+    ];
+    let row = |job: &ShownJob| {
+        cells![
+            job.id,
+            job.name,
+            job.state,
+            utc_time(job.expires_ts),
+            job.totals.devices,
+            job.totals.waiting,
+            job.totals.queued,
+            job.totals.delivered,
+            job.totals.answered,
+            job.totals.expired,
+            job.totals.unsent
+        ]
+    };
+    print_table(headings, jobs.iter().map(row));
 }

@@ -23,6 +23,7 @@ macro_rules! print_stderr {
 
 mod acl;
 mod address;
+mod answers;
 mod api;
 mod arguments;
 mod audit;
@@ -51,11 +52,14 @@ mod packets;
 mod progress;
 mod promotion;
 mod properties;
+#[cfg(test)]
+mod recorded;
 mod recovery;
 mod region;
 mod serve;
 mod shard;
 mod sinks;
+mod table;
 mod tenant_usage;
 mod tenants;
 mod terminal;

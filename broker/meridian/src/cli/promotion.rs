@@ -5,10 +5,12 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use serde_json::Value;
+use meridian_api::answers::NodeAnswer;
+use meridian_cluster::GroupReport;
+use meridian_proto::NodeId;
 
 use super::CommandResult;
-use super::api::{ApiArgs, called, display, list};
+use super::api::ApiArgs;
 use super::new_cluster::{FORCED_LOSS, Force};
 use super::recovery::confirm;
 use super::terminal::printable;
@@ -37,14 +39,14 @@ pub(super) struct PromoteArgs {
 
 pub(super) fn promote(args: &PromoteArgs) -> CommandResult {
     let api = &args.api;
-    let id = called(api)?;
-    if !stands_by(id, &nodes(api)?) {
+    let id = api.called()?;
+    if !stands_by(id, &api.nodes()?) {
         return wait_for_leaders(args, id);
     }
     let begun = Instant::now();
     let mut reported = String::new();
     loop {
-        match lag_s(id, &nodes(api)?) {
+        match lag_s(id, &api.nodes()?) {
             Some(lag_s) if lag_s > LAG_MAX_S => break,
             None if begun.elapsed() > FIRST_LAG_TIMEOUT => break,
             // The node has just started.
@@ -64,27 +66,23 @@ pub(super) fn promote(args: &PromoteArgs) -> CommandResult {
     promote_alone(args, id)
 }
 
-fn nodes(api: &ApiArgs) -> Result<Vec<Value>, String> {
-    Ok(list(&api.list("/api/v1/nodes")?))
-}
-
-fn wait_for_leaders(args: &PromoteArgs, id: u64) -> CommandResult {
+fn wait_for_leaders(args: &PromoteArgs, id: NodeId) -> CommandResult {
     let done = format!("the site of node {id} serves the clients, and leads all shards");
     args.wait
-        .until(&args.api, &done, |api| Ok(led_elsewhere(id, &nodes(api)?)))
+        .until(&args.api, &done, |api| Ok(led_elsewhere(id, &api.nodes()?)))
 }
 
 /// Lets one node begin a new cluster with its data.
-fn promote_alone(args: &PromoteArgs, id: u64) -> CommandResult {
+fn promote_alone(args: &PromoteArgs, id: NodeId) -> CommandResult {
     // The answer takes seconds when nodes are silent, and has the lag at its beginning.
     let asked = SystemTime::now();
-    let nodes = nodes(&args.api)?;
+    let nodes = args.api.nodes()?;
     let replaces = args.force.force;
     if let Some(answering) = nodes.iter().find(|node| serves(node) && !replaces) {
         return Err(format!(
             "node {} of the other site still answers, but node {id} is too far behind to take over without a loss: \
              wait until it has caught up; only if the other site is lost, stop all its nodes, or use --force",
-            answering["id"]
+            answering.id
         ));
     }
     print_stdout!("{}", possible_loss(id, &nodes, asked));
@@ -111,45 +109,41 @@ fn promote_alone(args: &PromoteArgs, id: u64) -> CommandResult {
     Ok(())
 }
 
-fn find(id: u64, nodes: &[Value]) -> &Value {
-    static UNKNOWN: Value = Value::Null;
-    let found = nodes.iter().find(|node| node["id"] == id);
-    found.unwrap_or(&UNKNOWN)
+fn find(id: NodeId, nodes: &[NodeAnswer]) -> Option<&NodeAnswer> {
+    nodes.iter().find(|node| node.id == id)
 }
 
-fn stands_by(id: u64, nodes: &[Value]) -> bool {
-    find(id, nodes)["standby"] == true
+fn stands_by(id: NodeId, nodes: &[NodeAnswer]) -> bool {
+    find(id, nodes).is_some_and(|node| node.standby)
 }
 
 /// Whether a node answers, and belongs to the site that serves.
-fn serves(node: &Value) -> bool {
-    node["up"] == true && node["standby"] == false
+fn serves(node: &NodeAnswer) -> bool {
+    node.up && !node.standby
 }
 
-fn lag_s(id: u64, nodes: &[Value]) -> Option<f64> {
-    find(id, nodes)["standby_lag_s"].as_f64()
+fn lag_s(id: NodeId, nodes: &[NodeAnswer]) -> Option<f64> {
+    find(id, nodes)?.report.as_ref()?.standby_lag_s
 }
 
 /// The groups in which nodes that stand by still vote or lead, as node `id` reports them.
-fn led_elsewhere(id: u64, nodes: &[Value]) -> Option<String> {
-    let Some(groups) = find(id, nodes)["groups"].as_array() else {
+fn led_elsewhere(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
+    let Some(report) = find(id, nodes).and_then(|node| node.report.as_ref()) else {
         return Some(format!("node {id} does not report its shards"));
     };
-    let is_left = |group: &&Value| {
-        let voters = group["voters"].as_object().into_iter().flatten();
-        let mut voters = voters.filter_map(|(voter, _)| voter.parse().ok());
-        let leader = group["leader"].as_u64();
+    let is_left = |group: &&GroupReport| {
+        let (leader, mut voters) = (group.raft.leader, group.raft.voters.keys());
         leader.is_none_or(|leader| stands_by(leader, nodes))
-            || voters.any(|voter| stands_by(voter, nodes))
+            || voters.any(|voter| stands_by(*voter, nodes))
     };
-    let left: Vec<String> = (groups.iter().filter(is_left))
-        .map(|group| display(&group["group"]))
+    let left: Vec<String> = (report.groups.iter().filter(is_left))
+        .map(|group| group.group.clone())
         .collect();
     (!left.is_empty()).then(|| format!("the other site still votes in {}", left.join(", ")))
 }
 
 /// Says what an operator has to know before node `id` goes on without the other site.
-fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
+fn possible_loss(id: NodeId, nodes: &[NodeAnswer], now: SystemTime) -> String {
     let lag = lag_s(id, nodes).and_then(|lag_s| Duration::try_from_secs_f64(lag_s).ok());
     let complete = lag.and_then(|lag| now.checked_sub(lag));
     let known = match complete {
@@ -164,15 +158,15 @@ fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
         ),
     };
     let mut text = format!("The site that serves clients does not answer.\n\n{known}\n");
-    let own = entries(find(id, nodes));
-    let others = nodes.iter().filter(|node| node["id"] != id);
-    let others = others.filter(|node| node["standby"] == true);
+    let own = find(id, nodes).map_or(0, entries);
+    let others = nodes.iter().filter(|node| node.id != id);
+    let others = others.filter(|node| node.standby);
     if let Some(newest) = others.max_by_key(|node| entries(node)) {
         let more = entries(newest).saturating_sub(own);
         if more > 0 {
             text.push_str(&format!(
                 "Node {} has {more} log entries more: cancel, and run this command there.\n",
-                newest["id"]
+                newest.id
             ));
         }
     }
@@ -184,21 +178,22 @@ fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
 }
 
 /// Number of entries in all logs of a node.
-fn entries(node: &Value) -> u64 {
-    let groups = node["groups"].as_array().into_iter().flatten();
-    groups
-        .filter_map(|group| group["last_index"].as_u64())
+fn entries(node: &NodeAnswer) -> u64 {
+    node.groups()
+        .iter()
+        .map(|group| group.raft.last_index)
         .sum()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::recorded;
 
-    fn node(id: u64, standby: bool, group: &Value) -> Value {
-        json!({ "id": id, "standby": standby, "groups": [group] })
+    fn node(id: u64, standby: bool, group: &Value) -> NodeAnswer {
+        recorded::node(json!({ "id": id, "standby": standby, "groups": [group] }))
     }
 
     #[test]
@@ -206,7 +201,7 @@ mod tests {
         let left = |leader: Option<u64>, voters: &Value| {
             let group = json!({ "group": "hel", "leader": leader, "voters": voters });
             let nodes = [node(1, true, &group), node(4, false, &group)];
-            led_elsewhere(4, &nodes)
+            led_elsewhere(NodeId(4), &nodes)
         };
         let both = json!({ "1": "a", "4": "b" });
         assert!(left(Some(1), &both).is_some_and(|left| left.ends_with("votes in hel")));
@@ -219,14 +214,13 @@ mod tests {
     fn the_possible_loss_and_the_node_with_the_newest_data_are_named() {
         let group = |last: u64| json!({ "group": "hel", "last_index": last });
         let mut own = node(4, true, &group(100));
-        own["standby_lag_s"] = json!(30.4);
-        let others = [node(1, false, &group(900)), node(5, true, &group(107))];
-        let nodes = [own, others[0].clone(), others[1].clone()];
+        own.report.as_mut().unwrap().standby_lag_s = Some(30.4);
+        let nodes = [own, node(1, false, &group(900)), node(5, true, &group(107))];
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_030);
-        let text = possible_loss(4, &nodes, now);
+        let text = possible_loss(NodeId(4), &nodes, now);
         assert!(text.contains("until 2027-01-15T07:59:59Z"), "{text}");
         assert!(text.contains("Node 5 has 7 log entries more"), "{text}");
-        let text = possible_loss(5, &nodes, now);
+        let text = possible_loss(NodeId(5), &nodes, now);
         assert!(
             text.contains("is\nnot known") && !text.contains("more:"),
             "{text}"

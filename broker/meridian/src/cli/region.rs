@@ -1,10 +1,11 @@
 //! `meridian region`: gives regions their own shards, and removes these again.
 
 use clap::Subcommand;
-use serde_json::Value;
+use meridian_api::answers::{NodeAnswer, RegionAnswer, RegionState};
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, list, rows};
+use super::api::{ApiArgs, display, escaped};
+use super::table::{cells, print_list};
 use super::wait::Wait;
 
 #[derive(Debug, Subcommand)]
@@ -39,11 +40,7 @@ pub(super) enum RegionCommand {
 
 pub(super) fn run(command: RegionCommand) -> CommandResult {
     match command {
-        RegionCommand::List(api) => rows(
-            &api,
-            "/api/v1/regions",
-            &["region", "state", "settled", "came_from", "hashes"],
-        ),
+        RegionCommand::List(api) => list(&api),
         RegionCommand::Add {
             region,
             any_name,
@@ -59,47 +56,60 @@ pub(super) fn run(command: RegionCommand) -> CommandResult {
             api.send("DELETE", &path, None)?;
             let done = format!("the shard of region {region} was removed");
             wait.until(&api, &done, |api| {
-                let regions = list(&api.list("/api/v1/regions")?);
+                let regions = api.all("/api/v1/regions")?;
                 Ok(left_of(&region, &regions))
             })
         }
     }
 }
 
+fn list(api: &ApiArgs) -> CommandResult {
+    let headings = ["region", "state", "settled", "came_from", "hashes"];
+    let answer = api.list("/api/v1/regions")?;
+    print_list(api, &answer, headings, |region: RegionAnswer| {
+        let shard = region.shard.as_ref();
+        cells![
+            region.region,
+            region.state,
+            shard.map(|shard| shard.settled),
+            shard.map(|shard| &shard.came_from),
+            shard.map(|shard| &shard.hashes)
+        ]
+    })
+}
+
 /// The state of a region that is being removed; `None` if it is removed.
-fn left_of(region: &str, regions: &[Value]) -> Option<String> {
+fn left_of(region: &str, regions: &[RegionAnswer]) -> Option<String> {
     let mut regions = regions.iter();
-    let found = regions.find(|found| found["region"] == region || found["shard"] == region)?;
-    Some(format!("{region} is {}", display(&found["state"])))
+    let found = regions.find(|found| {
+        found.region == region || found.shard.as_ref().is_some_and(|own| own.shard == region)
+    })?;
+    Some(format!("{region} is {}", display(&found.state)))
 }
 
 pub(super) fn wait_for_region(region: &str, wait: &Wait, api: &ApiArgs) -> CommandResult {
     let done = format!("all running nodes route {region} to its shard");
     wait.until(api, &done, |api| {
-        let regions = list(&api.list("/api/v1/regions")?);
-        let nodes = list(&api.list("/api/v1/nodes")?);
+        let regions = api.all("/api/v1/regions")?;
+        let nodes = api.nodes()?;
         Ok(missing_for(region, &regions, &nodes))
     })
 }
 
 /// The step that is still missing until all nodes route a region to its own shard.
-fn missing_for(region: &str, regions: &[Value], nodes: &[Value]) -> Option<String> {
-    let Some(found) = regions.iter().find(|found| found["region"] == region) else {
+fn missing_for(region: &str, regions: &[RegionAnswer], nodes: &[NodeAnswer]) -> Option<String> {
+    let Some(found) = regions.iter().find(|found| found.region == region) else {
         return Some(format!("{region} is being added"));
     };
-    let is_unrouted = |node: &&Value| {
-        let unrouted = node["regions_unrouted"].as_array();
-        unrouted.is_some_and(|unrouted| unrouted.iter().any(|name| *name == region))
-    };
-    let behind: Vec<String> = nodes
-        .iter()
-        .filter(is_unrouted)
-        .map(|node| node["id"].to_string())
+    let reports = nodes.iter().filter_map(|node| node.report.as_ref());
+    let behind: Vec<String> = reports
+        .filter(|node| node.regions_unrouted.iter().any(|name| name == region))
+        .map(|node| node.id.to_string())
         .collect();
-    if found["state"] == "active" && behind.is_empty() {
+    if matches!(found.state, RegionState::Active) && behind.is_empty() {
         return None;
     }
-    let state = display(&found["state"]);
+    let state = display(&found.state);
     Some(match &behind[..] {
         [] => format!("{region} is {state}"),
         behind => format!("{region} is {state}; not yet on node {}", behind.join(", ")),
@@ -108,20 +118,22 @@ fn missing_for(region: &str, regions: &[Value], nodes: &[Value]) -> Option<Strin
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::cli::answers::read;
+    use crate::cli::recorded;
 
     #[test]
     fn a_region_is_added_when_every_node_that_answers_sends_its_topics_to_its_shard() {
         let nodes = |behind: &Value| {
             [
-                json!({ "id": 1, "regions_unrouted": [] }),
-                json!({ "id": 2, "regions_unrouted": behind }),
-                json!({ "id": 3 }),
+                recorded::node(json!({ "id": 1, "regions_unrouted": [] })),
+                recorded::node(json!({ "id": 2, "regions_unrouted": behind })),
+                recorded::node(json!({ "id": 3, "up": false })),
             ]
         };
-        let regions = [json!({ "region": "oulu", "state": "active" })];
+        let regions = [read(&json!({ "region": "oulu", "state": "active" })).unwrap()];
         assert!(missing_for("oulu", &[], &[]).is_some());
         let progress = missing_for("oulu", &regions, &nodes(&json!(["oulu"])));
         assert_eq!(
@@ -133,7 +145,11 @@ mod tests {
 
     #[test]
     fn a_region_is_removed_when_the_list_does_not_have_it_under_any_name() {
-        let regions = [json!({ "region": "olu", "shard": "olu#r2", "state": "removing" })];
+        let region = json!({
+            "region": "olu", "shard": "olu#r2", "state": "removing", "settled": true,
+            "came_from": [],
+        });
+        let regions = [read(&region).unwrap()];
         for name in ["olu", "olu#r2"] {
             let progress = left_of(name, &regions);
             assert_eq!(progress, Some(format!("{name} is removing")));

@@ -1,25 +1,17 @@
 //! `meridian shard`: lists the shards, compares their replicas, and moves or splits them.
 
 use clap::Subcommand;
+use meridian_api::answers::{NodeAnswer, RegionAnswer, ShardAnswer, ShardComparison};
 use meridian_shard::META_GROUP;
-use serde_json::Value;
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, list, rows};
+use super::answers::read;
+use super::api::{ApiArgs, display, escaped};
 use super::cluster_status::groups;
 use super::region::wait_for_region;
+use super::table::{cells, print_list};
 use super::terminal::{counted, printable};
 use super::wait::Wait;
-
-const SHARD_COLUMNS: &[&str] = &[
-    "shard",
-    "leader",
-    "applied_index",
-    "devices",
-    "sessions",
-    "retained",
-    "events_next",
-];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ShardCommand {
@@ -72,7 +64,7 @@ pub(super) enum ShardCommand {
 
 pub(super) fn run(command: ShardCommand) -> CommandResult {
     match command {
-        ShardCommand::List(api) => rows(&api, "/api/v1/shards", SHARD_COLUMNS),
+        ShardCommand::List(api) => list(&api),
         ShardCommand::Transfer { shard, to, api } => {
             let path = format!("/api/v1/shards/{}/transfer/{to}", escaped(&shard));
             api.send("POST", &path, None)
@@ -80,8 +72,8 @@ pub(super) fn run(command: ShardCommand) -> CommandResult {
         ShardCommand::Verify { shard, api } => verify(&api, shard),
         ShardCommand::Split { shard, wait, api } => {
             let path = format!("/api/v1/shards/{}/split", escaped(&shard));
-            let part = api.ask("POST", &path)?;
-            wait_for_region(&display(&part["region"]), &wait, &api)
+            let part: RegionAnswer = read(&api.ask("POST", &path)?)?;
+            wait_for_region(&part.region, &wait, &api)
         }
         ShardCommand::Move {
             shard,
@@ -93,8 +85,8 @@ pub(super) fn run(command: ShardCommand) -> CommandResult {
             let path = format!("/api/v1/shards/{}/move/{from}/{to}", escaped(&shard));
             api.send("POST", &path, None)?;
             let moved = |api: &ApiArgs| {
-                let shards = list(&api.list("/api/v1/shards")?);
-                let nodes = list(&api.list("/api/v1/nodes")?);
+                let shards = api.shards()?;
+                let nodes = api.nodes()?;
                 Ok(match voters_of(&shard, &shards, &nodes) {
                     Some((voters, false)) if voters.contains(&to) && !voters.contains(&from) => {
                         None
@@ -111,12 +103,36 @@ pub(super) fn run(command: ShardCommand) -> CommandResult {
     }
 }
 
+fn list(api: &ApiArgs) -> CommandResult {
+    let headings = [
+        "shard",
+        "leader",
+        "applied_index",
+        "devices",
+        "sessions",
+        "retained",
+        "events_next",
+    ];
+    let answer = api.list("/api/v1/shards")?;
+    print_list(api, &answer, headings, |shard: ShardAnswer| {
+        cells![
+            shard.shard,
+            shard.raft.leader,
+            shard.raft.applied_index,
+            shard.devices,
+            shard.sessions,
+            shard.retained,
+            shard.events_next
+        ]
+    })
+}
+
 fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
     let shards = match shard {
         Some(shard) => vec![shard],
         None => {
-            let shards = list(&api.list("/api/v1/shards")?);
-            let names = shards.iter().filter_map(|shard| shard["shard"].as_str());
+            let shards = api.shards()?;
+            let names = shards.iter().map(|shard| shard.shard.as_str());
             std::iter::once(META_GROUP)
                 .chain(names)
                 .map(str::to_owned)
@@ -126,35 +142,32 @@ fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
     let mut unequal = Vec::new();
     for shard in shards {
         let path = format!("/api/v1/shards/{}/verify", escaped(&shard));
-        let compared = api.ask("POST", &path)?;
-        if compared["equal"] != true {
+        let answer = api.ask("POST", &path)?;
+        let compared: ShardComparison = read(&answer)?;
+        if !compared.equal {
             unequal.push(shard.clone());
         }
         if api.json {
-            print_stdout!("{compared}");
+            print_stdout!("{answer}");
             continue;
         }
-        let equal = if compared["equal"] == true {
-            "equal"
-        } else {
-            "DIFFERENT"
-        };
+        let equal = if compared.equal { "equal" } else { "DIFFERENT" };
         print_stdout!(
             "{} at {}: {equal}",
             printable(&shard),
-            display(&compared["index"])
+            display(&compared.index)
         );
-        for replica in compared["replicas"].as_array().into_iter().flatten() {
-            let result = match replica["error"].as_str() {
+        for replica in compared.replicas {
+            let result = match &replica.error {
                 Some(error) => printable(error),
                 None => format!(
                     "{}, {}, {}",
-                    display(&replica["hash"]),
-                    counted(replica["keys"].as_u64().unwrap_or(0), "key"),
-                    counted(replica["events"].as_u64().unwrap_or(0), "event")
+                    display(&replica.hash),
+                    counted(replica.keys.unwrap_or(0), "key"),
+                    counted(replica.events.unwrap_or(0), "event")
                 ),
             };
-            print_stdout!("  node {}: {result}", display(&replica["node"]));
+            print_stdout!("  node {}: {result}", display(&replica.node));
         }
     }
     if unequal.is_empty() {
@@ -167,12 +180,14 @@ fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
 }
 
 /// The voters of a group, as the called node sees them, and whether they are being changed.
-fn voters_of(group: &str, shards: &[Value], nodes: &[Value]) -> Option<(Vec<u64>, bool)> {
-    let found = shards
-        .iter()
-        .find(|shard| shard["shard"] == group)
-        .or_else(|| groups(nodes).find(|found| found["group"] == group))?;
-    let voters = found["voters"].as_object()?;
-    let voters = voters.keys().filter_map(|id| id.parse().ok()).collect();
-    Some((voters, found["joint"] == true))
+fn voters_of(
+    group: &str,
+    shards: &[ShardAnswer],
+    nodes: &[NodeAnswer],
+) -> Option<(Vec<u64>, bool)> {
+    let group = match shards.iter().find(|shard| shard.shard == group) {
+        Some(shard) => &shard.raft,
+        None => &groups(nodes).find(|found| found.group == group)?.raft,
+    };
+    Some((group.voters.keys().map(|id| id.0).collect(), group.joint))
 }

@@ -1,10 +1,15 @@
 //! The commands about sinks, which ask a running node's HTTP API.
 
 use clap::Subcommand;
+use meridian_api::SinkCondition;
+use meridian_api::answers::{SinkTest, SinkTestResult};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, table};
+use super::answers::read;
+use super::api::{ApiArgs, display, escaped};
+use super::table::{cells, print_list};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SinkCommand {
@@ -85,22 +90,20 @@ pub(super) fn sink(command: SinkCommand) -> CommandResult {
                 "from": from.map(place), "to": to.map(place), "shard": shard, "held_only": held_only,
             });
             let status = api.exchange("POST", &path(&name, "replay"), &wanted)?;
-            if api.json {
-                print_stdout!("{status}");
-            } else {
-                print_stdout!("{}", describe_replay(&status));
-            }
-            Ok(())
+            api.print(&status, |status| {
+                print_stdout!("{}", describe_replay(&status))
+            })
         }
         SinkCommand::Test { name, api } => {
             let found = api.exchange("POST", &path(&name, "test"), &Value::Null)?;
-            let (result, message) = (display(&found["result"]), display(&found["said"]));
             if api.json {
                 print_stdout!("{found}");
             }
-            match &*result {
-                "fine" if api.json => Ok(()),
-                "fine" => {
+            let SinkTest { result, said } = read(&found)?;
+            let message = display(&said);
+            match result {
+                SinkTestResult::Fine if api.json => Ok(()),
+                SinkTestResult::Fine => {
                     print_stdout!("{message}");
                     Ok(())
                 }
@@ -114,18 +117,25 @@ fn path(name: &str, what: &str) -> String {
     format!("/api/v1/sinks/{}/{what}", escaped(name))
 }
 
+#[derive(Deserialize)]
+struct ShownSink {
+    #[serde(flatten)]
+    condition: SinkCondition,
+    r#type: String,
+    dead_letters: u64,
+    replay: Option<ShownReplay>,
+}
+
+#[derive(Deserialize)]
+struct ShownReplay {
+    state: String,
+    total: u64,
+    left: u64,
+    missed: u64,
+}
+
 fn list(api: &ApiArgs) -> CommandResult {
-    let mut answer = api.list("/api/v1/sinks")?;
-    if api.json {
-        print_stdout!("{answer}");
-        return Ok(());
-    }
-    for sink in answer["data"].as_array_mut().into_iter().flatten() {
-        if sink["replay"].is_object() {
-            sink["replay"] = describe_replay(&sink["replay"]).into();
-        }
-    }
-    let columns = [
+    let headings = [
         "name",
         "type",
         "state",
@@ -137,17 +147,30 @@ fn list(api: &ApiArgs) -> CommandResult {
         "replay",
         "notice",
     ];
-    table(&answer, &columns);
-    Ok(())
+    let answer = api.list("/api/v1/sinks")?;
+    print_list(api, &answer, headings, |listed: ShownSink| {
+        let sink = listed.condition;
+        cells![
+            sink.name,
+            listed.r#type,
+            sink.state,
+            sink.lag_events,
+            sink.lag_seconds,
+            sink.written,
+            listed.dead_letters,
+            sink.last_error,
+            listed.replay.as_ref().map(describe_replay),
+            sink.notice
+        ]
+    })
 }
 
 /// `running, 1200 of 5000 records`
-fn describe_replay(status: &Value) -> String {
-    let number = |key: &str| status[key].as_u64().unwrap_or_default();
-    let (total, left, missed) = (number("total"), number("left"), number("missed"));
+fn describe_replay(status: &ShownReplay) -> String {
+    let (total, left, missed) = (status.total, status.left, status.missed);
     let mut text = format!(
         "{}, {} of {total} records",
-        display(&status["state"]),
+        display(&status.state),
         total.saturating_sub(left)
     );
     if missed > 0 {
@@ -164,6 +187,6 @@ mod tests {
     fn a_replay_is_told_in_words() {
         let status = serde_json::json!({"state": "running", "total": 50, "left": 20, "missed": 3});
         let text = "running, 30 of 50 records, 3 of them already deleted";
-        assert_eq!(describe_replay(&status), text);
+        assert_eq!(describe_replay(&read(&status).unwrap()), text);
     }
 }

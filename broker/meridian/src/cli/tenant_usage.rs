@@ -1,10 +1,11 @@
 //! `meridian tenant usage`: the bill of a tenant.
 
 use clap::Args;
-use serde_json::json;
+use serde::Deserialize;
 
 use super::CommandResult;
-use super::api::{ApiArgs, escaped, table};
+use super::api::{ApiArgs, escaped};
+use super::table::{cells, print_table};
 
 const COLUMNS: [&str; 6] = [
     "day",
@@ -32,6 +33,23 @@ pub(super) struct UsageArgs {
     api: ApiArgs,
 }
 
+#[derive(Deserialize)]
+struct ShownUsage {
+    days: Vec<ShownUsageRow>,
+    total: ShownUsageRow,
+}
+
+#[derive(Deserialize)]
+struct ShownUsageRow {
+    /// `None` for the total.
+    day: Option<String>,
+    messages_received: u64,
+    bytes_received: u64,
+    messages_sent: u64,
+    bytes_sent: u64,
+    devices: u64,
+}
+
 pub(super) fn run(args: &UsageArgs) -> CommandResult {
     let ends = [("from", &args.from), ("to", &args.to)].into_iter();
     let given = ends.filter_map(|(end, day)| Some(format!("{end}={}", escaped(day.as_ref()?))));
@@ -44,14 +62,17 @@ pub(super) fn run(args: &UsageArgs) -> CommandResult {
         return Ok(());
     }
     let usage = args.api.get(&format!("{path}?{query}"))?;
-    if args.api.json {
-        print_stdout!("{usage}");
-        return Ok(());
-    }
-    let mut rows = usage["days"].as_array().cloned().unwrap_or_default();
-    let mut total = usage["total"].clone();
-    total["day"] = "total".into();
-    rows.push(total);
-    table(&json!({ "data": rows }), &COLUMNS);
-    Ok(())
+    args.api.print(&usage, |usage: ShownUsage| {
+        let row = |row: &ShownUsageRow| {
+            cells![
+                row.day.as_deref().unwrap_or("total"),
+                row.messages_received,
+                row.bytes_received,
+                row.messages_sent,
+                row.bytes_sent,
+                row.devices
+            ]
+        };
+        print_table(COLUMNS, usage.days.iter().chain([&usage.total]).map(row));
+    })
 }

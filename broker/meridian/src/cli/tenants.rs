@@ -1,10 +1,13 @@
 //! `meridian tenant`: customers that see only their own regions, users and fences.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, rows};
+use super::answers::{read, warn};
+use super::api::{ApiArgs, display, escaped};
+use super::table::{cells, print_list};
 use super::tenant_usage::{self, UsageArgs};
 use super::terminal::printable;
 
@@ -70,6 +73,15 @@ pub(super) struct TenantArgs {
     api: ApiArgs,
 }
 
+#[derive(Default, Deserialize)]
+struct ShownTenant {
+    name: String,
+    regions: Vec<String>,
+    /// A map, so that a change keeps the limits that only a newer node knows.
+    limits: Map<String, Value>,
+    suspended: bool,
+}
+
 fn read_limit(text: &str) -> Result<(String, Option<u32>), String> {
     let pair = text.split_once('=');
     let Some((name, value)) = pair.filter(|(name, _)| LIMITS.contains(name)) else {
@@ -92,7 +104,7 @@ pub(super) fn list_filter(tenant: Option<&str>) -> String {
     tenant.map_or_else(String::new, |name| format!("&tenant={}", escaped(name)))
 }
 
-/// Adds the member `tenant` to a request, if there is one. Earlier releases refuse that member.
+/// Adds the member `tenant` to a request, if there is one.
 pub(super) fn with_tenant(mut body: Value, tenant: Option<&str>) -> Value {
     if let Some(tenant) = tenant {
         body["tenant"] = tenant.into();
@@ -108,7 +120,7 @@ pub(super) fn run(command: TenantCommand) -> CommandResult {
             suspend,
             resume,
         } => {
-            let mut body = tenant.added_to(&tenant.api.get(&path(&tenant.name))?);
+            let mut body = tenant.added_to(read(&tenant.api.get(&path(&tenant.name))?)?);
             if suspend || resume {
                 body["suspended"] = suspend.into();
             }
@@ -128,8 +140,11 @@ pub(super) fn run(command: TenantCommand) -> CommandResult {
             Ok(())
         }
         TenantCommand::List(api) => {
-            let columns = ["name", "regions", "limits", "suspended"];
-            rows(&api, "/api/v1/tenants", &columns)
+            let headings = ["name", "regions", "limits", "suspended"];
+            let answer = api.list("/api/v1/tenants")?;
+            print_list(&api, &answer, headings, |tenant: ShownTenant| {
+                cells![tenant.name, tenant.regions, tenant.limits, tenant.suspended]
+            })
         }
         TenantCommand::Usage(args) => tenant_usage::run(&args),
         TenantCommand::Rm { name, api } => {
@@ -147,7 +162,10 @@ fn add(tenant: &TenantArgs, adopts: bool) -> CommandResult {
             "there is a tenant {name}: change it with `meridian tenant set {name}`"
         ));
     }
-    tenant.save(&format!("?adopt={adopts}"), &tenant.added_to(&Value::Null))?;
+    tenant.save(
+        &format!("?adopt={adopts}"),
+        &tenant.added_to(ShownTenant::default()),
+    )?;
     print_stderr!(
         "meridian: give it an admin with `meridian user add admin@{name} --cluster --role admin`"
     );
@@ -156,10 +174,10 @@ fn add(tenant: &TenantArgs, adopts: bool) -> CommandResult {
 
 impl TenantArgs {
     /// The regions and the limits of `former`, with those of the arguments.
-    fn added_to(&self, former: &Value) -> Value {
-        let mut regions = former["regions"].as_array().cloned().unwrap_or_default();
-        regions.extend(self.regions.iter().map(|region| json!(region)));
-        let mut limits = former["limits"].as_object().cloned().unwrap_or_default();
+    fn added_to(&self, former: ShownTenant) -> Value {
+        let mut regions = former.regions;
+        regions.extend_from_slice(&self.regions);
+        let mut limits = former.limits;
         limits.extend((self.limits.iter()).map(|(name, limit)| (name.clone(), json!(limit))));
         json!({ "regions": regions, "limits": limits })
     }
@@ -167,14 +185,10 @@ impl TenantArgs {
     fn save(&self, query: &str, body: &Value) -> CommandResult {
         let path = format!("{}{query}", path(&self.name));
         let saved = self.api.exchange("PUT", &path, body)?;
-        let (name, regions) = (display(&saved["name"]), display(&saved["regions"]));
-        match self.api.json {
-            true => print_stdout!("{saved}"),
-            false => print_stdout!("tenant {name} was saved, with the regions {regions}"),
-        }
-        for warning in saved["warnings"].as_array().into_iter().flatten() {
-            print_stderr!("meridian: {}", display(warning));
-        }
-        Ok(())
+        self.api.print(&saved, |saved: ShownTenant| {
+            let (name, regions) = (display(&saved.name), display(&saved.regions));
+            print_stdout!("tenant {name} was saved, with the regions {regions}");
+        })?;
+        warn(&saved)
     }
 }

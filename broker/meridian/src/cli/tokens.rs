@@ -1,14 +1,16 @@
 //! `meridian token`: named tokens for programs that use the HTTP API.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Subcommand;
 use meridian_auth::Role;
+use serde::Deserialize;
 use serde_json::json;
 
 use super::CommandResult;
-use super::api::{ApiArgs, display, escaped, table};
+use super::api::{ApiArgs, display, escaped};
 use super::cluster_users::{announce_sign_in, requires_sign_in};
+use super::table::{cells, print_list, utc_time};
 use super::tenants::with_tenant;
 use super::terminal::printable;
 
@@ -47,6 +49,20 @@ pub(super) enum TokenCommand {
     },
 }
 
+#[derive(Deserialize)]
+struct ShownSecret {
+    token: String,
+}
+
+#[derive(Deserialize)]
+struct ShownToken {
+    name: String,
+    role: String,
+    regions: Option<Vec<String>>,
+    expires: Option<i64>,
+    requests_per_s: Option<u32>,
+}
+
 /// Reads `--expires`, as epoch milliseconds.
 fn end_ms(text: &str) -> Result<u64, String> {
     let from_now = || SystemTime::now().checked_add(humantime::parse_duration(text).ok()?);
@@ -75,10 +91,9 @@ pub(super) fn run(command: TokenCommand) -> CommandResult {
             let body = with_tenant(body, tenant.as_deref());
             let closes_api = !requires_sign_in(&api)?;
             let answer = api.exchange("POST", "/api/v1/tokens", &body)?;
-            match api.json {
-                true => print_stdout!("{answer}"),
-                false => print_stdout!("{}", display(&answer["token"])),
-            }
+            api.print(&answer, |new: ShownSecret| {
+                print_stdout!("{}", display(&new.token))
+            })?;
             print_stderr!("meridian: store this token now: it cannot be shown again");
             if closes_api {
                 announce_sign_in();
@@ -96,20 +111,17 @@ pub(super) fn run(command: TokenCommand) -> CommandResult {
 }
 
 fn list(api: &ApiArgs) -> CommandResult {
-    let mut answer = api.list("/api/v1/tokens")?;
-    if api.json {
-        print_stdout!("{answer}");
-        return Ok(());
-    }
-    for token in answer["data"].as_array_mut().into_iter().flatten() {
-        if let Some(end_ms) = token["expires"].as_u64() {
-            let end = UNIX_EPOCH + Duration::from_millis(end_ms);
-            token["expires"] = humantime::format_rfc3339_seconds(end).to_string().into();
-        }
-    }
-    let columns = ["name", "role", "regions", "expires", "requests_per_s"];
-    table(&answer, &columns);
-    Ok(())
+    let headings = ["name", "role", "regions", "expires", "requests_per_s"];
+    let answer = api.list("/api/v1/tokens")?;
+    print_list(api, &answer, headings, |token: ShownToken| {
+        cells![
+            token.name,
+            token.role,
+            token.regions,
+            token.expires.map(utc_time),
+            token.requests_per_s
+        ]
+    })
 }
 
 #[cfg(test)]

@@ -4,9 +4,11 @@ use std::io::{BufRead as _, BufReader};
 use std::net::IpAddr;
 
 use clap::Args;
+use meridian_api::answers::TraceLine;
 use serde_json::Value;
 
 use super::CommandResult;
+use super::answers::read;
 use super::api::{ApiArgs, display, escaped};
 
 #[derive(Debug, Args)]
@@ -56,7 +58,7 @@ pub(super) fn run(args: &TraceArgs) -> CommandResult {
         } else {
             let line: Value = serde_json::from_str(&line)
                 .map_err(|error| format!("the answer is not valid JSON: {error}"))?;
-            print_stdout!("{}", format_line(&line));
+            print_stdout!("{}", format_line(&read(&line)?));
         }
         count += 1;
     }
@@ -71,17 +73,14 @@ pub(super) fn run(args: &TraceArgs) -> CommandResult {
 }
 
 /// `08:00:00.000 node 2 192.0.2.7:4000 truck-7 connect: MQTT 5.0 over tls, …`.
-fn format_line(line: &Value) -> String {
-    let time = line["time"].as_str().unwrap_or_default();
+fn format_line(line: &TraceLine) -> String {
+    let time = line.time.as_str();
     let time = time.get(11..23).unwrap_or(time);
-    let mut parts = vec![time.to_owned(), format!("node {}", display(&line["node"]))];
-    for key in ["address", "client_id"] {
-        if line[key].as_str().is_some_and(|text| !text.is_empty()) {
-            parts.push(display(&line[key]));
-        }
-    }
-    parts.push(format!("{}:", display(&line["event"])));
-    parts.push(display(&line["detail"]));
+    let mut parts = vec![time.to_owned(), format!("node {}", display(&line.node))];
+    let known = line.address.iter().chain(&line.client_id);
+    parts.extend(known.filter(|text| !text.is_empty()).map(display));
+    parts.push(format!("{}:", display(&line.event)));
+    parts.push(display(&line.detail));
     parts.join(" ")
 }
 
@@ -91,13 +90,14 @@ mod tests {
 
     #[test]
     fn a_line_names_what_is_known_and_cannot_write_to_the_terminal() {
-        let mut line = serde_json::json!({
+        let line = serde_json::json!({
             "time": "2026-11-24T08:00:00.123Z", "node": 2, "address": "192.0.2.7:4000",
             "client_id": "", "user": "", "event": "accepted", "detail": "listener tls",
         });
+        let mut line: TraceLine = read(&line).unwrap();
         let shown = "08:00:00.123 node 2 192.0.2.7:4000 accepted: listener tls";
         assert_eq!(format_line(&line), shown);
-        line["client_id"] = "a\u{1b}[2J".into();
+        line.client_id = Some("a\u{1b}[2J".into());
         assert!(format_line(&line).contains(r"a\x1b[2J accepted"));
     }
 }

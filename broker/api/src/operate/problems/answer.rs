@@ -1,7 +1,7 @@
 //! A problem as the API reports it: a code and values to translate, and the same in English.
 
+use meridian_proto::NodeId;
 use serde::Serialize;
-use serde_json::Value;
 use utoipa::ToSchema;
 
 /// All problems of the cluster.
@@ -99,8 +99,8 @@ impl ProblemCode {
 }
 
 impl ClusterProblem {
-    pub(super) fn of(mut self, node: &Value) -> Self {
-        self.values.node = node["id"].as_u64();
+    pub(super) fn of(mut self, node: NodeId) -> Self {
+        self.values.node = Some(node.0);
         self
     }
 
@@ -109,9 +109,13 @@ impl ClusterProblem {
         self
     }
 
-    pub(super) fn explained(mut self, reason: &Value, next_step: &Value) -> Self {
-        self.values.reason = reason.as_str().map(str::to_owned);
-        self.values.next_step = next_step.as_str().map(str::to_owned);
+    pub(super) fn explained(mut self, reason: &str, next_step: &str) -> Self {
+        self.values.reason = Some(reason.to_owned());
+        self.advising(Some(next_step))
+    }
+
+    pub(super) fn advising(mut self, next_step: Option<&str>) -> Self {
+        self.values.next_step = next_step.map(str::to_owned);
         self
     }
 
@@ -124,14 +128,4 @@ impl ClusterProblem {
         self.values.duration_ms = Some(milliseconds.round() as u64);
         self
     }
-}
-
-/// The text in a member of a status; `-` if the member is missing.
-pub(super) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or("-")
-}
-
-/// The elements of a list in a status; none if the list is missing.
-pub(super) fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }

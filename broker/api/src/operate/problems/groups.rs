@@ -2,43 +2,50 @@
 
 use std::collections::BTreeMap;
 
-use meridian_cluster::copies::is_session_shard;
+use meridian_cluster::RaftReport;
+use meridian_cluster::copies::{Copies, is_session_shard};
+use meridian_proto::NodeId;
 use meridian_shard::META_GROUP;
-use serde_json::{Map, Value};
 
 use super::answer::ProblemSeverity::{Notice, Risk, Stopped};
-use super::answer::{ClusterProblem, ProblemCode as Code, items, text};
+use super::answer::{ClusterProblem, ProblemCode as Code};
+use crate::operate::ShardAnswer;
+use crate::operate::node_answer::NodeAnswer;
 
-fn is_down(nodes: &[Value], id: &Value) -> bool {
-    (nodes.iter()).any(|node| node["id"] == *id && node["up"] == false)
+fn is_down(node: &NodeAnswer) -> bool {
+    !node.up
 }
 
-/// The names of the groups in which half of the voters or more do not answer.
-fn without_majority<'a>(nodes: &[Value], shards: &'a [Value]) -> Vec<&'a str> {
-    let lacks_majority = |group: &&Value| {
-        let voters = group["voters"].as_object().into_iter().flatten();
-        let ids = voters.filter_map(|(id, _)| id.parse::<u64>().ok());
-        let are_down: Vec<bool> = ids.map(|id| is_down(nodes, &id.into())).collect();
-        let down = are_down.iter().filter(|is_down| **is_down).count();
-        down > 0 && 2 * down >= are_down.len()
+/// The names of the groups in which half of the voters or more are lost.
+fn without_majority<'a>(
+    nodes: &[NodeAnswer],
+    shards: &'a [ShardAnswer],
+    is_lost: fn(&NodeAnswer) -> bool,
+) -> Vec<&'a str> {
+    let lacks_majority = |group: &RaftReport| {
+        let voters = nodes
+            .iter()
+            .filter(|node| group.voters.contains_key(&node.id));
+        let lost = voters.filter(|node| is_lost(node)).count();
+        lost > 0 && 2 * lost >= group.voters.len()
     };
-    let mut groups = nodes.iter().flat_map(|node| items(&node["groups"]));
-    let meta = groups.find(|group| group["group"] == META_GROUP);
-    let meta = meta.filter(lacks_majority).map(|_| META_GROUP);
-    let shards = shards.iter().filter(lacks_majority);
-    let shards = shards.map(|shard| text(&shard["shard"]));
+    let mut groups = nodes.iter().flat_map(NodeAnswer::groups);
+    let meta = groups.find(|group| group.group == META_GROUP);
+    let meta = meta
+        .filter(|meta| lacks_majority(&meta.raft))
+        .map(|_| META_GROUP);
+    let shards = shards.iter().filter(|shard| lacks_majority(&shard.raft));
+    let shards = shards.map(|shard| shard.shard.as_str());
     meta.into_iter().chain(shards).collect()
 }
 
 /// The loss of a majority. Nodes that run but keep the asked one out may still have theirs, so
 /// they do not count as lost.
-pub(super) fn no_majority(nodes: &[Value], shards: &[Value]) -> Option<ClusterProblem> {
-    let runs = |node: &&Value| {
-        let code = node["unreachable"]["code"].as_str();
-        !matches!(code, None | Some("not_running" | "silent" | "starting"))
-    };
-    let others: Vec<Value> = nodes.iter().filter(|node| !runs(node)).cloned().collect();
-    let names = without_majority(&others, shards);
+pub(super) fn no_majority(nodes: &[NodeAnswer], shards: &[ShardAnswer]) -> Option<ClusterProblem> {
+    let names = without_majority(nodes, shards, |node| {
+        let code = node.unreachable_code();
+        !node.up && matches!(code, None | Some("not_running" | "silent" | "starting"))
+    });
     let line = format!(
         "no majority for {}: start the nodes that are down; no node can be removed or added until \
          then. If they are lost for good, see docs/operating/troubleshooting.md, \"No majority\"",
@@ -49,22 +56,29 @@ pub(super) fn no_majority(nodes: &[Value], shards: &[Value]) -> Option<ClusterPr
 
 /// Why a node does not answer, and the next step. An operator should give up the node's data only
 /// if they are lost: every other fault can be repaired without that.
-pub(super) fn node_down(node: &Value, nodes: &[Value], shards: &[Value]) -> ClusterProblem {
-    let (id, known) = (&node["id"], &node["unreachable"]);
-    let reason = (known["reason"].as_str()).map_or(String::new(), |reason| format!(" ({reason})"));
-    let next_step = (known["next_step"].as_str())
-        .unwrap_or("start it again, or repair the network between the nodes");
+pub(super) fn node_down(
+    node: &NodeAnswer,
+    nodes: &[NodeAnswer],
+    shards: &[ShardAnswer],
+) -> ClusterProblem {
+    let (id, known) = (node.id, node.unreachable.as_ref());
+    let reason = known.map_or(String::new(), |known| format!(" ({})", known.reason));
+    let next_step = known.map_or(
+        "start it again, or repair the network between the nodes",
+        |known| &known.next_step,
+    );
     // The removal of a node is an entry in each group.
-    let has_majorities = without_majority(nodes, shards).is_empty();
+    let has_majorities = without_majority(nodes, shards, is_down).is_empty();
     // A node names the last leader that it knew until another one is elected.
-    let is_led = |shard: &Value| !shard["leader"].is_null() && !is_down(nodes, &shard["leader"]);
+    let is_silent = |id: NodeId| nodes.iter().any(|node| node.id == id && !node.up);
+    let is_led = |shard: &ShardAnswer| shard.raft.leader.is_some_and(|id| !is_silent(id));
     let (severity, effect) = if has_majorities && !shards.is_empty() && shards.iter().all(is_led) {
         (Risk, "; all shards are still available")
     } else {
         (Stopped, "")
     };
     let mut line = format!("node {id} does not answer{reason}{effect}: {next_step}");
-    let code = known["code"].as_str();
+    let code = node.unreachable_code();
     let may_be_lost = matches!(code, None | Some("not_running" | "silent" | "wrong_node"));
     if may_be_lost && has_majorities {
         line += &format!(
@@ -72,46 +86,49 @@ pub(super) fn node_down(node: &Value, nodes: &[Value], shards: &[Value]) -> Clus
              {id}`, and start a new node"
         );
     }
-    let mut problem = Code::NodeDown.is(severity, line).of(node);
+    let mut problem = Code::NodeDown.is(severity, line).of(id);
     problem.values.can_evict = Some(may_be_lost && has_majorities);
-    problem.explained(&known["reason"], &known["next_step"])
+    match known {
+        Some(known) => problem.explained(&known.reason, &known.next_step),
+        None => problem,
+    }
 }
 
 /// One problem for each state that a shard should not have, with the names of all such shards.
-pub(super) fn of_shards(nodes: &[Value], shards: &[Value]) -> Vec<ClusterProblem> {
-    let names = |is_so: &dyn Fn(&Value) -> bool| {
+pub(super) fn of_shards(nodes: &[NodeAnswer], shards: &[ShardAnswer]) -> Vec<ClusterProblem> {
+    let names = |is_so: &dyn Fn(&ShardAnswer) -> bool| {
         let found = shards.iter().filter(|shard| is_so(shard));
-        let names: Vec<&str> = found.map(|shard| text(&shard["shard"])).collect();
+        let names: Vec<&str> = found.map(|shard| shard.shard.as_str()).collect();
         (!names.is_empty()).then(|| (names.join(", "), names))
     };
     let mut found = Vec::new();
     // The problems of the nodes have the reason if a majority is missing, or has other data.
-    let explained = without_majority(nodes, shards);
-    let is_forked = (nodes.iter()).any(|node| node["not_ready"]["code"] == "newest_data");
-    let is_leaderless = |shard: &Value| {
-        shard["leader"].is_null() && !is_forked && !explained.contains(&text(&shard["shard"]))
+    let explained = without_majority(nodes, shards, is_down);
+    let is_forked = (nodes.iter()).any(|node| node.not_ready_code() == Some("newest_data"));
+    let is_leaderless = |shard: &ShardAnswer| {
+        shard.raft.leader.is_none() && !is_forked && !explained.contains(&shard.shard.as_str())
     };
     if let Some((list, names)) = names(&is_leaderless) {
         let line =
             format!("no leader for {list}: start nodes until a majority of the voters is up");
         found.push(Code::NoLeader.is(Stopped, line).named(names));
     }
-    if let Some((list, names)) = names(&|shard| shard["joint"] == true) {
+    if let Some((list, names)) = names(&|shard| shard.raft.joint) {
         let line = format!("the voters of {list} are being changed");
         found.push(Code::VotersChanging.is(Notice, line).named(names));
     }
     // By replicas and by the number of replicas that there should be.
     let mut few: BTreeMap<(u64, u64), Vec<&str>> = BTreeMap::new();
     for shard in shards {
-        if shard["under_replicated"] == true {
-            let voters = shard["voters"].as_object().map_or(0, Map::len) as u64;
-            let wanted = shard["replication"].as_u64().unwrap_or(0);
+        if shard.under_replicated {
+            let voters = shard.raft.voters.len() as u64;
+            let wanted = shard.replication as u64;
             let names = few.entry((voters, wanted)).or_default();
-            names.push(text(&shard["shard"]));
+            names.push(shard.shard.as_str());
         }
     }
-    let staying = || nodes.iter().filter(|node| node["leaving"] != true);
-    let storing = staying().filter(|node| node["copies"] != "sessions");
+    let staying = || nodes.iter().filter(|node| !node.leaving);
+    let storing = staying().filter(|node| node.copies != Copies::Sessions);
     let (stay, store) = (staying().count(), storing.count());
     for ((voters, wanted), names) in few {
         let of_names = if names.len() == shards.len() {

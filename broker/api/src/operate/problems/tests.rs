@@ -1,28 +1,80 @@
 //! States of a cluster, each with all its problems.
 
+use meridian_proto::NodeId;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::answer::items;
 use super::find_problems;
+use super::nodes::unsafe_setting;
+use crate::operate::node_answer::NodeAnswer;
+
+const NODES: &str = include_str!("../../../../../testdata/released/7bad9524/nodes.json");
+const SHARDS: &str = include_str!("../../../../../testdata/released/7bad9524/shards.json");
+const PROBLEMS: &str = include_str!("../../../../../testdata/released/7bad9524/problems.json");
+
+fn recorded(answer: &str) -> Value {
+    answer.parse::<Value>().unwrap()["data"].take()
+}
+
+fn read<T: DeserializeOwned>(list: &Value) -> Vec<T> {
+    serde_json::from_value(list.clone()).unwrap()
+}
+
+fn with(object: &Value, members: &Value) -> Value {
+    let mut object = object.as_object().unwrap().clone();
+    object.extend(members.as_object().unwrap().clone());
+    object.into()
+}
 
 /// A healthy cluster of three nodes, with `changes` at these JSON pointers.
 fn problems(changes: &Value) -> Vec<Value> {
-    let voters = json!({ "1": "a", "2": "b", "3": "c" });
-    let shard = |name| json!({ "shard": name, "leader": 1, "voters": voters, "replication": 3 });
+    let node = |id: u64| with(&recorded(NODES)[0], &json!({ "id": id, "groups": [] }));
+    let shard = |name| with(&recorded(SHARDS)[0], &json!({ "shard": name, "leader": 1 }));
     let mut all = json!({
-        "nodes": [{ "id": 1, "up": true }, { "id": 2, "up": true }, { "id": 3, "up": true }],
+        "nodes": [node(1), node(2), node(3)],
         "shards": [shard("hel"), shard("osl")],
-        "sinks": [{ "name": "lake", "state": "running", "lag_events": 7, "missed": 0 }],
-        "config": { "node": { "id": 1 } },
+        "sinks": [{
+            "name": "lake", "state": "running", "lag_events": 7, "lag_seconds": 0, "written": 0,
+            "missed": 0,
+        }],
+        "config": { "warnings": [] },
     });
     for (pointer, members) in changes.as_object().unwrap() {
-        let changed = all.pointer_mut(pointer).unwrap().as_object_mut().unwrap();
-        changed.extend(members.as_object().unwrap().clone());
+        let changed = all.pointer_mut(pointer).unwrap();
+        *changed = with(changed, members);
     }
-    let [nodes, shards, sinks] =
-        ["nodes", "shards", "sinks"].map(|key| all[key].as_array().unwrap());
-    let found = find_problems(nodes, shards, sinks, &all["config"]);
-    items(&json!(found)).cloned().collect()
+    let mut found = find_problems(
+        &read(&all["nodes"]),
+        &read(&all["shards"]),
+        &read(&all["sinks"]),
+    );
+    for warning in read(&all["config"]["warnings"]) {
+        found.push(unsafe_setting(NodeId(1), &warning));
+    }
+    read(&json!(found))
+}
+
+#[test]
+fn the_status_of_release_0_3_gives_the_recorded_problems() {
+    let found = find_problems(&read(&recorded(NODES)), &read(&recorded(SHARDS)), &[]);
+    assert!(found[0].text.starts_with("node 3 does not answer"));
+    assert_eq!(json!(found), recorded(PROBLEMS));
+}
+
+#[test]
+fn members_that_only_a_newer_node_has_are_passed_on() {
+    let mut nodes = recorded(NODES);
+    nodes[1]["cores"] = json!(8);
+    nodes[1]["disk"]["kind"] = json!("ssd");
+    assert_eq!(json!(read::<NodeAnswer>(&nodes)), nodes);
+}
+
+#[test]
+fn a_node_whose_report_cannot_be_read_is_a_problem() {
+    let mut nodes: Vec<NodeAnswer> = read(&recorded(NODES));
+    nodes[1].report = None;
+    let found = find_problems(&nodes[..2], &[], &[]);
+    assert!(found[0].text.contains("cannot read its status"));
 }
 
 /// Each row has changes, and for each problem that follows: `severity code: a piece of the text`.
@@ -84,15 +136,16 @@ fn nodes_and_shards() {
 #[test]
 #[rustfmt::skip]
 fn one_node() {
-    let disk = |level| json!({ "level": level, "free_bytes": 90 << 20, "min_free_bytes": 512 << 20 });
+    let disk = |level| json!({ "level": level, "slow": false, "free_bytes": 90 << 20, "min_free_bytes": 512 << 20 });
+    let certificate = |warning: Option<&str>| json!({ "listener": "tls", "file": "a", "expires_in_s": 5, "warning": warning });
     let node = |members| json!({ "/nodes/2": members });
     check(&[
         (node(json!({ "not_ready": told("draining") })), &["notice drained: node 3 is not ready: why; do it$"]),
         (node(json!({ "not_ready": told("no_leader"), "waiting_for": ["hel"] })), &["stopped not_ready: why; do it$"]),
         (node(json!({ "waiting_for": ["hel"] })), &["risk waiting_for_majority: node 3 is waiting"]),
         (node(json!({ "problems": [told("file_refused")] })), &["risk node_problem: node 3: why; do it$"]),
-        (node(json!({ "certificates": [{ "warning": null }, { "warning": "expires" }] })), &["risk certificate: node 3: expires$"]),
-        (node(json!({ "disk": { "slow": true, "flush_ms": 499.7 } })), &["risk disk_slow: (500 ms per flush)"]),
+        (node(json!({ "certificates": [certificate(None), certificate(Some("expires"))] })), &["risk certificate: node 3: expires$"]),
+        (json!({ "/nodes/2/disk": { "slow": true, "flush_ms": 499.7 } }), &["risk disk_slow: (500 ms per flush)"]),
         (node(json!({ "disk": disk("low") })), &["risk disk_full: has 90 MB of free disk space, but needs 512"]),
         (node(json!({ "disk": disk("exhausted") })), &["stopped disk_full: its replicas have stopped"]),
         (node(json!({ "disk": disk("exhausted"), "not_ready": told("disk_full") })), &["stopped not_ready: why"]),

@@ -14,6 +14,7 @@ use sources::{EmqxArgs, MosquittoArgs, VernemqArgs};
 use store::StoreOptions;
 
 use super::CommandResult;
+use super::answers::read;
 use super::api::ApiArgs;
 
 #[derive(Debug, Subcommand)]
@@ -181,7 +182,7 @@ impl ImportArgs {
         };
         match self.api.json {
             true => print_stdout!("{}", summary::as_json(&plan, stored.as_ref())),
-            false => summary::print(&plan, stored.as_ref()),
+            false => summary::print(&plan, stored.as_ref().map(read).transpose()?.as_ref()),
         }
         if self.dry_run {
             let flag = if is_refused {

@@ -2,9 +2,12 @@
 
 use meridian_auth::password;
 use meridian_import::{ImportPlan, ImportedSecret, ImportedUser, TargetCluster};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::cli::api::{ApiArgs, display, list};
+use crate::cli::answers::{ChangeWarnings, read};
+use crate::cli::api::{ApiArgs, display};
+use crate::cli::cluster_users::StoredAccounts;
 use crate::cli::progress::with_progress;
 use crate::cli::tenants::with_tenant;
 
@@ -23,6 +26,23 @@ pub(super) struct StoreOptions<'a> {
     pub(super) region: Option<&'a str>,
 }
 
+/// The section `auth` of the configuration, which only operators and admins of the provider get.
+#[derive(Deserialize)]
+struct ShownAuth {
+    #[serde(default)]
+    auth: Value,
+}
+
+#[derive(Deserialize)]
+struct ShownAuthFiles {
+    users_file: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct RuleTenant {
+    tenant: Option<String>,
+}
+
 pub(super) fn has_accounts(plan: &ImportPlan) -> bool {
     !plan.users.is_empty() || plan.rules.is_some()
 }
@@ -33,24 +53,28 @@ pub(super) fn read_cluster(
     tenant: Option<&str>,
     api: &ApiArgs,
 ) -> Result<TargetCluster, String> {
-    let auth = api.get("/api/v1/config")?["auth"].take();
+    let ShownAuth { auth } = read(&api.get("/api/v1/config")?)?;
+    let files: Option<ShownAuthFiles> = read(&auth)?;
     let mut has_namesake_in_file = false;
-    if !auth["users_file"].is_null() {
+    if files.is_some_and(|files| files.users_file.is_some()) {
         // No route lists the users of the file, but a trial counts them.
         let entry = |user: &ImportedUser| json!({"name": user.name, "password_hash": TRIAL_HASH});
         let users: Vec<Value> = plan.users.iter().map(entry).collect();
         let body = with_tenant(json!({"users": users, "keep_existing": true}), tenant);
         let trial = api.exchange("POST", "/api/v1/accounts?dry_run=true", &body)?;
-        has_namesake_in_file = trial["users_in_file"] != 0;
+        has_namesake_in_file = read::<StoredAccounts>(&trial)?.users_in_file != 0;
     }
     // The rules of other tenants do not reach the imported clients.
-    let mut rules = list(&api.list("/api/v1/access-rules?limit=10000")?);
-    if let Some(tenant) = tenant {
-        rules.retain(|rule| rule["tenant"].is_null() || rule["tenant"] == tenant);
+    let mut rules = Vec::new();
+    for rule in api.all("/api/v1/access-rules?limit=10000")? {
+        let owner = read::<RuleTenant>(&rule)?.tenant;
+        if tenant.is_none() || owner.is_none() || owner.as_deref() == tenant {
+            rules.push(rule);
+        }
     }
     Ok(TargetCluster {
         auth,
-        users: list(&api.list("/api/v1/users?limit=10000")?),
+        users: api.all("/api/v1/users?limit=10000")?,
         rules,
         has_namesake_in_file,
     })
@@ -90,7 +114,7 @@ pub(super) fn store(
         let collection = json!({"type": "FeatureCollection", "features": plan.fences});
         let answer = api.exchange("POST", "/api/v1/fences", &collection);
         let answer = answer.map_err(|error| failed(&answers, error))?;
-        for warning in answer["warnings"].as_array().into_iter().flatten() {
+        for warning in &read::<ChangeWarnings>(&answer)?.warnings {
             plan.report.differs("fences", &display(warning));
         }
         answers.insert("fences".to_owned(), json!({"put": plan.fences.len()}));
@@ -119,11 +143,12 @@ fn store_accounts(
         ""
     };
     let answer = api.exchange("POST", &format!("/api/v1/accounts{query}"), &body)?;
-    if let Some(count @ 1..) = answer["users_in_file"].as_u64() {
+    let stored: StoredAccounts = read(&answer)?;
+    if let count @ 1.. = stored.users_in_file {
         let text = format!("this file has {count} of the users too, and its passwords win");
         plan.report.differs("auth.users_file", &text);
     }
-    if !options.replaces_passwords && answer["users"]["unchanged"].as_u64() > Some(0) {
+    if !options.replaces_passwords && stored.users.unchanged > 0 {
         let text = "users that the cluster has already keep their passwords, unless --replace-passwords is given";
         plan.report.differs("the cluster", text);
     }

@@ -1,8 +1,10 @@
 //! Prints the report of an import.
 
 use meridian_import::{FindingKind, ImportFinding, ImportPlan};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::cli::cluster_users::{StoredAccounts, StoredCounts};
 use crate::cli::terminal::{counted, printable, printable_lines};
 
 /// Places that the text names for one finding. The JSON has all.
@@ -18,38 +20,50 @@ pub(super) fn as_json(plan: &ImportPlan, stored: Option<&Value>) -> Value {
     })
 }
 
-pub(super) fn print(plan: &ImportPlan, stored: Option<&Value>) {
+/// The answers of the API for the kinds of objects that were stored.
+#[derive(Deserialize)]
+pub(super) struct StoredImport {
+    accounts: Option<StoredAccounts>,
+    vehicles: Option<StoredCounts>,
+}
+
+/// `, 3 added, 1 changed`
+fn changes(counts: &StoredCounts) -> String {
+    let all = [
+        (counts.added, "added"),
+        (counts.changed, "changed"),
+        (counts.unchanged, "unchanged"),
+        (counts.removed, "removed"),
+    ];
+    let some = all.into_iter().filter(|(count, _)| *count > 0);
+    some.map(|(count, verb)| format!(", {count} {verb}"))
+        .collect()
+}
+
+pub(super) fn print(plan: &ImportPlan, stored: Option<&StoredImport>) {
     let heading = if stored.is_some() {
         "Taken"
     } else {
         "Would be taken"
     };
     print_stdout!("{heading}:");
-    let answers = stored.unwrap_or(&Value::Null);
+    let accounts = stored.and_then(|stored| stored.accounts.as_ref());
+    let vehicles = stored.and_then(|stored| stored.vehicles.as_ref());
     let kinds = [
-        (plan.users.len(), "user", &answers["accounts"]["users"]),
+        (plan.users.len(), "user", accounts.map(|all| &all.users)),
         (
             plan.rules.as_ref().map_or(0, Vec::len),
             "access rule",
-            &answers["accounts"]["rules"],
+            accounts.map(|all| &all.rules),
         ),
-        (plan.vehicles.count(), "vehicle", &answers["vehicles"]),
-        (plan.fences.len(), "fence", &Value::Null),
+        (plan.vehicles.count(), "vehicle", vehicles),
+        (plan.fences.len(), "fence", None),
     ];
     if kinds.iter().all(|(count, ..)| *count == 0) {
         print_stdout!("  nothing");
     }
     for (count, noun, answer) in kinds.into_iter().filter(|(count, ..)| *count > 0) {
-        let change = |verb: &str| {
-            Some(format!(
-                ", {} {verb}",
-                answer[verb].as_u64().filter(|count| *count > 0)?
-            ))
-        };
-        let changes: String = ["added", "changed", "unchanged", "removed"]
-            .into_iter()
-            .filter_map(change)
-            .collect();
+        let changes = answer.map(changes).unwrap_or_default();
         print_stdout!("  {}{changes}", counted(count, noun));
     }
     let mut last = None;

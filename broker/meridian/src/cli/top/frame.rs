@@ -1,11 +1,12 @@
 //! The lines of one frame: problems first, then nodes, shards, sinks and slow clients.
 
-use meridian_api::find_problems;
-use serde_json::Value;
+use meridian_api::answers::{ClientAnswer, NodeAnswer, ShardAnswer};
+use meridian_api::{SinkCondition, find_problems};
+use meridian_cluster::NodeReport;
 
 use super::reading::Reading;
-use crate::cli::api::display;
-use crate::cli::cluster_status::{aligned, lag, state, text_row};
+use crate::cli::cluster_status::{aligned, lag, leads, state, text_row};
+use crate::cli::table::cells;
 use crate::cli::terminal::{counted, printable};
 
 /// Slow clients in a frame.
@@ -14,18 +15,18 @@ const SLOW_SHOWN: usize = 5;
 /// Returns the frame of `now`. The rates are those since `before`.
 pub(super) fn frame(now: &Reading, before: Option<&Reading>) -> Vec<String> {
     let rates = Rates { now, before };
-    let up = now.nodes.iter().filter(|node| node["up"] == true).count();
+    let up = now.nodes.iter().filter(|node| node.up).count();
     let clients = now
         .nodes
         .iter()
-        .filter_map(|node| node["connections"].as_u64());
+        .filter_map(|node| u64::try_from(node.report.as_ref()?.connections).ok());
     let mut lines = vec![format!(
         "{}, {up} up; {}; {} connected",
         counted(now.nodes.len(), "node"),
         counted(now.shards.len(), "shard"),
         counted(clients.sum::<u64>(), "client")
     )];
-    let problems = find_problems(&now.nodes, &now.shards, &now.sinks, &Value::Null).into_iter();
+    let problems = find_problems(&now.nodes, &now.shards, &now.sinks).into_iter();
     lines.extend(problems.map(|problem| format!("! {}", printable(&problem.text))));
     lines.push(String::new());
     lines.push(rates.of_this_node());
@@ -56,21 +57,25 @@ fn node_table(rates: &Rates<'_>) -> Vec<Vec<String>> {
         "version",
     ]);
     let (nodes, shards) = (&rates.now.nodes, &rates.now.shards);
-    let row = |node: &Value| {
-        let leads = shards.iter().filter(|shard| shard["leader"] == node["id"]);
-        let free = node["disk"]["free_bytes"].as_u64();
-        let rate = |key| rates.of(|reading| &reading.nodes, "id", node, key);
-        vec![
-            display(&node["id"]),
-            state(node).to_owned(),
-            leads.count().to_string(),
-            lag(node, nodes).map_or("-".to_owned(), |lag| lag.to_string()),
-            display(&node["connections"]),
-            rate("messages_received"),
-            rate("messages_sent"),
-            free.map_or("-".to_owned(), |free| format!("{} MB", free >> 20)),
-            display(&node["version"]),
-        ]
+    let row = |node: &NodeAnswer| {
+        let report = node.report.as_ref();
+        let rate = |counter: fn(&NodeReport) -> u64| {
+            rates.of(|reading| {
+                let same = reading.nodes.iter().find(|other| other.id == node.id)?;
+                same.report.as_ref().map(counter)
+            })
+        };
+        Vec::from(cells![
+            node.id,
+            state(node),
+            leads(node, shards),
+            lag(node, nodes),
+            report.map(|report| report.connections),
+            rate(|report| report.messages_received),
+            rate(|report| report.messages_sent),
+            report.map(|report| format!("{} MB", report.disk.free_bytes >> 20)),
+            report.map(|report| &report.version)
+        ])
     };
     std::iter::once(heading)
         .chain(nodes.iter().map(row))
@@ -87,17 +92,22 @@ fn shard_table(rates: &Rates<'_>) -> Vec<Vec<String>> {
         "sessions",
         "retained",
     ]);
-    let row = |shard: &Value| {
-        let rate = |key| rates.of(|reading| &reading.shards, "shard", shard, key);
-        vec![
-            display(&shard["shard"]),
-            display(&shard["leader"]),
-            rate("applied_index"),
-            rate("events_next"),
-            display(&shard["devices"]),
-            display(&shard["sessions"]),
-            display(&shard["retained"]),
-        ]
+    let row = |shard: &ShardAnswer| {
+        let rate = |counter: fn(&ShardAnswer) -> u64| {
+            rates.of(|reading| {
+                let mut shards = reading.shards.iter();
+                shards.find(|other| other.shard == shard.shard).map(counter)
+            })
+        };
+        Vec::from(cells![
+            shard.shard,
+            shard.raft.leader,
+            rate(|shard| shard.raft.applied_index),
+            rate(|shard| shard.events_next),
+            shard.devices,
+            shard.sessions,
+            shard.retained
+        ])
     };
     std::iter::once(heading)
         .chain(rates.now.shards.iter().map(row))
@@ -114,28 +124,33 @@ fn sink_table(rates: &Rates<'_>) -> Vec<Vec<String>> {
         "lag in s",
         "last error",
     ]);
-    let row = |sink: &Value| {
-        let seconds = sink["lag_seconds"].as_f64().unwrap_or_default();
-        vec![
-            display(&sink["name"]),
-            display(&sink["state"]),
-            rates.of(|reading| &reading.sinks, "name", sink, "written"),
-            display(&sink["lag_events"]),
-            format!("{seconds:.0}"),
-            display(&sink["last_error"]),
-        ]
+    let row = |sink: &SinkCondition| {
+        let written = rates.of(|reading| {
+            let same = reading.sinks.iter().find(|other| other.name == sink.name)?;
+            Some(same.written)
+        });
+        Vec::from(cells![
+            sink.name,
+            sink.state,
+            written,
+            sink.lag_events,
+            format!("{:.0}", sink.lag_seconds),
+            sink.last_error
+        ])
     };
     std::iter::once(heading)
         .chain(rates.now.sinks.iter().map(row))
         .collect()
 }
 
-fn client_table(slow: &[Value]) -> Vec<Vec<String>> {
+fn client_table(slow: &[ClientAnswer]) -> Vec<Vec<String>> {
     let heading = text_row(&["slow client", "waiting", "dropped"]);
-    let row = |client: &Value| {
-        ["client_id", "waiting_messages", "dropped"]
-            .map(|key| display(&client[key]))
-            .to_vec()
+    let row = |client: &ClientAnswer| {
+        Vec::from(cells![
+            client.client_id,
+            client.backlog.waiting_messages,
+            client.backlog.dropped
+        ])
     };
     std::iter::once(heading)
         .chain(slow.iter().take(SLOW_SHOWN).map(row))
@@ -163,20 +178,10 @@ impl Rates<'_> {
         }
     }
 
-    /// The rate of `counter` in an entry of a list. `key` names the entry.
-    fn of(
-        &self,
-        list: fn(&Reading) -> &Vec<Value>,
-        key: &str,
-        entry: &Value,
-        counter: &str,
-    ) -> String {
-        let earlier = self.before.and_then(|before| {
-            let mut entries = list(before).iter();
-            entries.find(|known| known[key] == entry[key])
-        });
-        let earlier = earlier.and_then(|earlier| earlier[counter].as_f64());
-        self.rate(entry[counter].as_f64(), earlier)
+    /// The rate of the counter that `counter` finds in a reading.
+    fn of(&self, counter: impl Fn(&Reading) -> Option<u64>) -> String {
+        let count = |reading: &Reading| counter(reading).map(|count| count as f64);
+        self.rate(count(self.now), self.before.and_then(count))
     }
 
     /// Rates and times in the metrics of the asked node.
@@ -209,17 +214,27 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::recorded;
 
     fn reading(at: Instant, count: u64) -> Reading {
+        let slow = json!({
+            "client_id": "a\u{1b}[2J", "connected": true, "persistent": false, "subscriptions": [],
+            "waiting_messages": 9, "waiting_bytes": 90, "dropped": 0, "queued_messages": 0,
+            "queued_bytes": 0, "throttled": false,
+        });
         Reading {
             at,
             nodes: vec![
-                json!({ "id": 1, "up": true, "connections": 4, "messages_received": count }),
-                json!({ "id": 2, "up": false }),
+                recorded::node(
+                    json!({ "id": 1, "up": true, "connections": 4, "messages_received": count }),
+                ),
+                recorded::node(json!({ "id": 2, "up": false })),
             ],
-            shards: vec![json!({ "shard": "hel", "leader": 1, "applied_index": 2 * count })],
+            shards: vec![recorded::shard(
+                json!({ "shard": "hel", "leader": 1, "applied_index": 2 * count }),
+            )],
             sinks: Vec::new(),
-            slow: vec![json!({ "client_id": "a\u{1b}[2J", "waiting_messages": 9, "dropped": 0 })],
+            slow: vec![serde_json::from_value(slow).unwrap()],
             metrics: BTreeMap::from([("meridian_positions_total".to_owned(), count as f64)]),
         }
     }

@@ -38,11 +38,11 @@ pub(super) struct TopArgs {
 
 pub(super) fn run(args: &TopArgs) -> CommandResult {
     let interval = Duration::from_secs(args.interval);
-    let mut before = Reading::read(&args.api)?;
     if args.api.json {
-        print_stdout!("{}", before.to_json());
+        print_stdout!("{}", Reading::read_json(&args.api)?);
         return Ok(());
     }
+    let mut before = Reading::read(&args.api)?;
     if args.once || !stdout().is_terminal() {
         std::thread::sleep(interval);
         let now = Reading::read(&args.api)?;

@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use meridian_api::SinkCondition;
+use meridian_api::answers::{ClientAnswer, NodeAnswer, ShardAnswer};
 use serde_json::{Value, json};
 
-use crate::cli::api::{ApiArgs, list};
+use crate::cli::api::ApiArgs;
 
 /// See the module.
 pub(super) struct Reading {
     pub(super) at: Instant,
-    pub(super) nodes: Vec<Value>,
-    pub(super) shards: Vec<Value>,
-    pub(super) sinks: Vec<Value>,
+    pub(super) nodes: Vec<NodeAnswer>,
+    pub(super) shards: Vec<ShardAnswer>,
+    pub(super) sinks: Vec<SinkCondition>,
     /// Clients of the asked node that read too slowly.
-    pub(super) slow: Vec<Value>,
+    pub(super) slow: Vec<ClientAnswer>,
     /// The sum of all samples of each metric.
     pub(super) metrics: BTreeMap<String, f64>,
 }
@@ -22,20 +24,24 @@ pub(super) struct Reading {
 impl Reading {
     pub(super) fn read(api: &ApiArgs) -> Result<Self, String> {
         Ok(Reading {
-            nodes: list(&api.list("/api/v1/nodes")?),
-            shards: list(&api.list("/api/v1/shards")?),
-            sinks: list(&api.list("/api/v1/sinks")?),
-            slow: list(&api.list("/api/v1/clients?slow=true")?),
+            nodes: api.nodes()?,
+            shards: api.shards()?,
+            sinks: api.all("/api/v1/sinks")?,
+            slow: api.all("/api/v1/clients?slow=true")?,
             metrics: sums(&api.text("/metrics")?),
             at: Instant::now(),
         })
     }
 
-    pub(super) fn to_json(&self) -> Value {
-        json!({
-            "nodes": self.nodes, "shards": self.shards, "sinks": self.sinks,
-            "slow_clients": self.slow, "metrics": self.metrics,
-        })
+    /// The same answers as they came.
+    pub(super) fn read_json(api: &ApiArgs) -> Result<Value, String> {
+        Ok(json!({
+            "nodes": api.all::<Value>("/api/v1/nodes")?,
+            "shards": api.all::<Value>("/api/v1/shards")?,
+            "sinks": api.all::<Value>("/api/v1/sinks")?,
+            "slow_clients": api.all::<Value>("/api/v1/clients?slow=true")?,
+            "metrics": sums(&api.text("/metrics")?),
+        }))
     }
 }
 
