@@ -3,7 +3,7 @@
 use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
-use meridian_auth::{Scope, VisibleRegions};
+use meridian_auth::Scope;
 use meridian_core::vehicles::CurrentVehicles;
 use meridian_fleet::acknowledgements::AcknowledgementIndex;
 use meridian_fleet::places::PlaceFences;
@@ -52,7 +52,7 @@ pub(crate) struct AlertFilter {
 
 pub(crate) type AlertPage = Paged<AlertAnswer>;
 
-/// Selects alerts.
+/// Selects among the alerts that a scope has yielded.
 #[derive(Debug, Default)]
 pub(crate) struct AlertSelection {
     device: Option<String>,
@@ -61,16 +61,14 @@ pub(crate) struct AlertSelection {
     kind: Option<String>,
     group: Option<String>,
     vehicles: CurrentVehicles,
-    /// The regions that the caller sees.
-    regions: VisibleRegions,
 }
 
 impl AlertSelection {
-    /// Reads `device`, `group`, `region`, `fence` and `type`. The caller sees `regions`.
+    /// Reads `device`, `group`, `region`, `fence` and `type`.
     pub(crate) fn read(
         node: &Node,
         parameters: &Parameters,
-        regions: &VisibleRegions,
+        scope: &Scope,
     ) -> Result<Self, HttpProblem> {
         let given = |name| parameters.get(name).map(str::to_owned);
         let kind = given("type");
@@ -82,14 +80,18 @@ impl AlertSelection {
                 format!("must be one of {known}"),
             ));
         }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the scope has yielded each alert"
+        )]
+        let vehicles = node.vehicles().clone();
         Ok(AlertSelection {
             device: given("device"),
             region: given("region"),
-            fence: (parameters.get("fence")).map(|id| fences::whole_id(node, regions, id)),
+            fence: (parameters.get("fence")).map(|id| fences::whole_id(node, scope, id)),
             kind,
             group: given("group"),
-            vehicles: node.vehicles().clone(),
-            regions: regions.clone(),
+            vehicles,
         })
     }
 
@@ -98,12 +100,15 @@ impl AlertSelection {
             wanted.as_ref().is_none_or(|wanted| wanted == value)
         };
         let fence = alert.fence.as_ref().map_or("", |fence| fence.id.as_str());
-        self.regions.has(&alert.region)
-            && is(&self.device, &alert.device)
+        is(&self.device, &alert.device)
             && is(&self.region, &alert.region)
             && is(&self.kind, &alert.r#type)
             && is(&self.fence, fence)
             && self.group.as_ref().is_none_or(|group| {
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "the scope has yielded each alert"
+                )]
                 let vehicle = self.vehicles.of(&alert.region, &alert.device);
                 vehicle.is_some_and(|vehicle| vehicle.group.as_ref() == Some(group))
             })
@@ -141,15 +146,14 @@ pub(crate) async fn find(
     parameters: &Parameters,
     limit: usize,
 ) -> Result<Paged<Value>, HttpProblem> {
-    let regions = scope.regions();
     let limit = parameters.limit(limit)?;
-    let filter = AlertSelection::read(&api.node, parameters, regions)?;
+    let filter = AlertSelection::read(&api.node, parameters, scope)?;
     let wanted = parameters.boolean("acknowledged")?;
     let known = AcknowledgementIndex::read(&api.node, scope);
-    let places = PlaceFences::new(api.node.cluster.meta.lock().fences().clone());
+    let places = PlaceFences::read(&api.node);
     let rows = match &filter.device {
         Some(device) => {
-            let keys = keys_of(&api.node, regions, device, filter.region.as_deref());
+            let keys = keys_of(&api.node, scope, device, filter.region.as_deref());
             StoredEvents::AlertsOfDevices(keys.await?)
         }
         None => StoredEvents::Alerts(filter.fence.clone().filter(|fence| !fence.is_empty())),
@@ -172,5 +176,5 @@ pub(crate) async fn find(
         shown["acknowledged"] = json!(acknowledged.map(acknowledgements::shown));
         Some((alert.ts_ms, shown))
     };
-    history::page(api, parameters, regions, rows, limit, pick).await
+    history::page(api, parameters, scope, rows, limit, pick).await
 }

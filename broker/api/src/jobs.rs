@@ -141,7 +141,7 @@ pub(crate) async fn add(
     let node = &*api.node;
     let mut new: NewJob = request::object(&read_body(body, BODY_MAX).await?)?;
     if let Some(fence) = new.target.as_mut().and_then(|target| target.fence.as_mut()) {
-        *fence = fences::whole_id(node, caller.scope().regions(), fence);
+        *fence = fences::whole_id(node, caller.scope(), fence);
     }
     let job = jobs::add(node, caller.scope(), new, IdSuffix::random()).await?;
     let object = Extension(AuditedObject(job.id.clone()));

@@ -5,6 +5,9 @@
 //! `access::permissions` the role that each needs. Never on the message path. Lists answer
 //! `{"data":[…],"meta":{"cursor":…}}`; errors are RFC 9457 problem documents.
 
+// `clippy.toml` lists the reads that would ignore the scope of a caller.
+#![deny(clippy::disallowed_methods)]
+
 mod access;
 mod accounts;
 mod acknowledgements;

@@ -82,11 +82,15 @@ pub(super) async fn publish(
 fn is_allowed(api: &Api, caller: &Caller, topic: &TopicName) -> bool {
     let roots = &api.node.cluster.regions.sharding.roots;
     let is_in_regions = is_in_regions(topic.as_str(), roots, caller);
-    let Some(tenant) = &caller.tenant else {
+    let Some(tenant) = caller.scope().tenant() else {
         return is_in_regions;
     };
     tenants::has_topic(&api.node.broker.tracking, tenant, topic)
-        && (is_in_regions || tenant.regions.iter().all(|one| caller.regions().has(one)))
+        && (is_in_regions
+            || tenant
+                .regions
+                .iter()
+                .all(|one| caller.scope().has_region(one)))
 }
 
 /// Publishes a message. That of a tenant counts for its limits and its bill, as those of its
@@ -97,7 +101,7 @@ async fn publish_for(
     message: RoutedMessage,
 ) -> Result<(), HttpProblem> {
     let join = |tenant| (broker.tenant_rates).join(Arc::clone(tenant), &broker.tenant_usage);
-    let of_caller = caller.tenant.as_ref().map(join);
+    let of_caller = caller.scope().tenant().map(join);
     let mut _reserved = None;
     if let Some(of_caller) = &of_caller {
         take_limits(broker, of_caller, &message.topic).await?;
@@ -149,9 +153,9 @@ async fn take_limits(
 fn is_in_regions(topic: &str, roots: &[String], caller: &Caller) -> bool {
     let mut levels = topic.split('/');
     let (root, region) = (levels.next(), levels.next());
-    caller.regions().names().is_none()
+    caller.scope().regions().names().is_none()
         || roots.iter().any(|known| Some(known.as_str()) == root)
-            && region.is_some_and(|region| caller.regions().has(region))
+            && region.is_some_and(|region| caller.scope().has_region(region))
 }
 
 fn message(publish: PublishBody, packet_max: usize) -> Result<RoutedMessage, HttpProblem> {

@@ -235,7 +235,7 @@ mod tests {
 
     /// Generated clients have them as the names of their types.
     #[test]
-    fn the_schemas_of_release_56a3658_keep_their_names() {
+    fn the_schemas_of_release_0_2_keep_their_names() {
         let names = "Problem Meta Fence FenceCollection Position Alert Acknowledged Node Shard \
             Client PastConnection ClientDetails TraceLine Sink Replay ReplayStatus SinkTest \
             Publish Group Region Device ExplainedFix SignedIn Change Browser";

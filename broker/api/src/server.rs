@@ -21,6 +21,7 @@ use hyper_util::service::TowerToHyperService;
 use meridian_auth::tls::ListenerTls;
 use meridian_base::descriptors;
 use meridian_base::log_pace::LogPace;
+use meridian_base::runtime;
 use meridian_base::startup::Startup;
 use meridian_gateways::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
 use socket2::{SockRef, TcpKeepalive};
@@ -122,7 +123,7 @@ async fn accept(
                 if !std::mem::replace(&mut is_failing, true) {
                     tracing::warn!(%error, "Could not accept an HTTP connection");
                 }
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                runtime::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -138,7 +139,7 @@ async fn accept(
                 return serve(stream, ApiPeer::plain(address), router, stop).await;
             };
             let secured = tokio::select! {
-                secured = tokio::time::timeout(HANDSHAKE_TIMEOUT, secure(stream, address, &tls)) => secured,
+                secured = runtime::timeout(HANDSHAKE_TIMEOUT, secure(stream, address, &tls)) => secured,
                 _ = stop.changed() => return,
             };
             match secured {
@@ -153,7 +154,7 @@ async fn accept(
     }
     drop(listener);
     // Each connection returns its slot when it ends.
-    let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, slots.acquire_many(slots_max));
+    let ended = runtime::timeout(SHUTDOWN_TIMEOUT, slots.acquire_many(slots_max));
     if ended.await.is_err() {
         tracing::warn!("Aborted running HTTP requests: the node stops");
     }

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hasher as _;
-use std::io;
 use std::sync::Arc;
 
 use meridian_auth::{RecordOwner, Scope};
@@ -14,10 +13,9 @@ use meridian_base::clock::wall_ms;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_cluster::table::{LimitOf, RoomLimit, TableError, TableRecord};
 use meridian_node::node::Node;
-use meridian_proto::v1;
-use meridian_queries::history::event_log::ShardEventLog;
-use meridian_queries::history::{HistoryQueryError, events, stored};
-use meridian_shard::{Offset, facts, log};
+use meridian_queries::history::alerts::{by_id, place_in_id};
+use meridian_queries::history::{HistoryQueryError, stored};
+use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
@@ -56,7 +54,7 @@ impl Acknowledgement {
         if stored::is_complete(node) && stored::complete_since_ms(node) <= Some(self.ts) {
             return true;
         }
-        let place = split(&self.event_id);
+        let place = place_in_id(&self.event_id);
         let shard = place.and_then(|(shard, offset)| Some((node.shards.named(shard)?, offset)));
         shard.is_some_and(|(shard, offset)| offset >= shard.outline().first_offset())
     }
@@ -117,8 +115,7 @@ pub async fn acknowledge(
 ) -> Result<Vec<Arc<Acknowledgement>>, AcknowledgementError> {
     let mut alerts = Vec::new();
     for id in &ids {
-        let alert = find(node, id.clone()).await?;
-        alerts.extend(alert.filter(|alert| scope.has_region(&alert.region)));
+        alerts.extend(by_id(node, scope, id).await?);
     }
     let known = AcknowledgementIndex::read(node, scope);
     let (mut wanted, mut added) = (Vec::new(), 0);
@@ -158,42 +155,6 @@ pub async fn reopen(
     Ok(table
         .remove_where(&|_, one| one.event_id == event_id)
         .await?)
-}
-
-/// The shard and the offset in the id of an event.
-fn split(event_id: &str) -> Option<(&str, Offset)> {
-    let (shard, offset) = event_id.rsplit_once('-')?;
-    Some((shard, Offset(offset.parse().ok()?)))
-}
-
-/// Reads an alert from the history, or else from the event log.
-async fn find(node: &Arc<Node>, id: String) -> Result<Option<v1::Alert>, HistoryQueryError> {
-    let is_ready = stored::is_ready(node).await?;
-    if let Some((shard, offset)) = split(&id).filter(|_| is_ready) {
-        let shard = shard.to_owned();
-        let found = stored::read(node, move |history| history.alert(&shard, offset.0));
-        if let Some(alert) = found.await?.filter(|alert| alert.event_id == id) {
-            return Ok(Some(alert));
-        }
-    }
-    let node = Arc::clone(node);
-    let read = move || -> io::Result<Option<v1::Alert>> {
-        let place = split(&id);
-        let place = place.and_then(|(shard, offset)| Some((node.shards.named(shard)?, offset)));
-        let Some((shard, offset)) = place else {
-            return Ok(None);
-        };
-        let log = ShardEventLog { node: &node, shard };
-        if !log.offsets()?.contains(&offset) {
-            return Ok(None);
-        }
-        let events = log.events(offset, 1)?;
-        Ok(events.first().and_then(|(_, event)| match &event.body {
-            Some(log::event::Body::Alert(alert)) if alert.event_id == id => Some(alert.clone()),
-            _ => None,
-        }))
-    };
-    events::from_disk(read).await
 }
 
 /// Must never change: the first acknowledgement counts only if all nodes choose the same key.
@@ -259,13 +220,5 @@ mod tests {
         assert!(displaced(0).is_empty());
         assert_eq!(displaced(1), [5]);
         assert_eq!(displaced(3), [5, 8]);
-    }
-
-    #[test]
-    fn the_id_of_an_event_names_its_shard_and_its_offset() {
-        assert_eq!(split("us-east#r2-17"), Some(("us-east#r2", Offset(17))));
-        for wrong in ["", "hel", "hel-", "hel-x"] {
-            assert_eq!(split(wrong), None, "{wrong}");
-        }
     }
 }

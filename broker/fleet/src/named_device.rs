@@ -53,16 +53,14 @@ impl NamedDevice<'_> {
         node: &Node,
         scope: &Scope,
     ) -> Result<CoveredDevice, NamedDeviceError> {
-        let search = KeySearch::new(node, scope.regions(), self.region).await?;
+        let search = KeySearch::new(node, scope, self.region).await?;
         let possible = match search.by_name_alone(self.name) {
             Some(key) => vec![key?],
             None => search.possible(self.name),
         };
-        let states = DeviceStates::read(node, &possible).await?;
+        let states = DeviceStates::read(node, scope, &possible).await?;
         let key = search.key(self.name, &states)?;
-        let view = states
-            .view(&key)
-            .filter(|view| scope.has_region(&view.region));
+        let view = states.view(&key);
         let view = view.ok_or_else(|| DeviceKeyError::Unknown(self.name.to_owned()))?;
         Ok(CoveredDevice { key, view })
     }

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use meridian_geo_engine::AlertKind;
+use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
 use meridian_shard::FenceStore;
 use parking_lot::Mutex;
@@ -28,9 +29,10 @@ pub struct PlaceFences {
 }
 
 impl PlaceFences {
-    pub fn new(fences: FenceStore) -> Self {
+    /// Has the fences of all scopes, because the fence of an alert may have other regions by now.
+    pub fn read(node: &Node) -> Self {
         PlaceFences {
-            fences,
+            fences: node.cluster.meta.lock().fences().clone(),
             known: Mutex::default(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::{Scope, Tenant, VisibleRegions};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_node::node::Node;
 use meridian_shard::DeviceKeys;
@@ -48,12 +48,12 @@ pub struct KeySearch<'a> {
 }
 
 impl<'a> KeySearch<'a> {
-    /// `seen`: the regions that the caller sees.
     pub async fn new(
         node: &Node,
-        seen: &'a VisibleRegions,
+        scope: &'a Scope,
         region: Option<&'a str>,
     ) -> Result<Self, QueryFailure> {
+        let seen = scope.regions();
         let keys = node.cluster.agreed.device_keys();
         let regions = match (region, seen.names()) {
             _ if keys.are_names() => None,
@@ -98,9 +98,7 @@ impl<'a> KeySearch<'a> {
             return key;
         }
         let with_region = |key: &String| {
-            let view = states
-                .view(key)
-                .filter(|view| self.seen.has(&view.region))?;
+            let view = states.view(key)?;
             Some((view.region, key.clone()))
         };
         let possible = self.possible(device);
@@ -117,4 +115,10 @@ impl<'a> KeySearch<'a> {
             }),
         }
     }
+}
+
+/// Whether the device with this key is one of `tenant`.
+pub fn has_device(tenant: &Tenant, key: &str) -> bool {
+    let prefix = key.split_once('/').map(|(prefix, _)| prefix);
+    prefix.is_some_and(|prefix| prefix == &*tenant.name || tenant.has_region(prefix))
 }

@@ -2,7 +2,7 @@
 //!
 //! `questions ─► **device list** ─► handlers, reports, trials`. Each shard applies the conditions.
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_core::shards::Shard;
 use meridian_core::vehicles::CurrentVehicles;
 use meridian_geo_engine::{DeviceView, device_name};
@@ -12,7 +12,8 @@ use meridian_shard::vehicles::Vehicle;
 
 use crate::device_states::{shown_device, view_of};
 use crate::questions::{
-    ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask, caller_regions, count_of, read_all, sees,
+    ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, caller_regions, count_of,
+    read_all, sees,
 };
 
 /// Devices that are visited while the shard is locked.
@@ -23,20 +24,42 @@ const CHUNKS_MAX: usize = 10;
 /// Devices with their keys.
 pub type KeyedDevices = Vec<(String, DeviceView)>;
 
-/// Selects the devices of a list.
-pub struct DeviceSelection(pub v1::DeviceConditions);
+/// The conditions that the devices of a list meet. The default has none.
+#[derive(Default)]
+pub struct DeviceCriteria {
+    /// See [`is_found_by`].
+    pub text: String,
+    pub group: Option<String>,
+    pub region: Option<String>,
+    /// The whole id of a fence.
+    pub fence: Option<String>,
+    /// A presence or a [`motion`].
+    pub state: Option<String>,
+}
+
+/// Selects the devices of a list, among those of a scope.
+#[derive(Clone)]
+pub struct DeviceSelection(v1::DeviceConditions);
 
 impl DeviceSelection {
-    /// Selects all devices of these regions.
-    pub fn of_regions(regions: &VisibleRegions) -> Self {
+    pub fn new(scope: &Scope, criteria: DeviceCriteria) -> Self {
         DeviceSelection(v1::DeviceConditions {
-            regions: caller_regions(regions),
-            ..Default::default()
+            regions: caller_regions(scope.regions()),
+            text: criteria.text,
+            group: criteria.group,
+            region: criteria.region,
+            fence: criteria.fence,
+            state: criteria.state,
         })
     }
 
+    /// Selects all devices of `scope`.
+    pub fn all(scope: &Scope) -> Self {
+        Self::new(scope, DeviceCriteria::default())
+    }
+
     /// Whether it selects the device with this name.
-    pub fn has(&self, vehicles: &CurrentVehicles, name: &str, device: &DeviceView) -> bool {
+    pub(crate) fn has(&self, vehicles: &CurrentVehicles, name: &str, device: &DeviceView) -> bool {
         meets(&self.0, vehicles, name, device)
     }
 
@@ -56,15 +79,14 @@ impl DeviceSelection {
         Ok(found.into_iter().take(count).filter_map(view_of).collect())
     }
 
-    /// Up to `count` devices of one shard after the key `after`, and the key after which more may
-    /// follow.
-    pub async fn part(
+    /// Some devices of one shard after the key `after`, and the key after which more may follow.
+    pub(crate) async fn part(
         &self,
         node: &Node,
         shard: &Shard,
-        (after, count): (String, usize),
+        after: String,
     ) -> Result<(KeyedDevices, Option<String>), QueryFailure> {
-        let list = ask(node, shard, &self.query(after, count)).await?;
+        let list = ask(node, shard, &self.query(after, ANSWER_DEVICES_MAX)).await?;
         let devices = list.devices.into_iter().filter_map(view_of).collect();
         Ok((devices, list.more_after))
     }
@@ -79,7 +101,7 @@ impl DeviceSelection {
             let mut next = Some(String::new());
             while let Some(after) = next {
                 let devices;
-                (devices, next) = self.part(node, shard, (after, ANSWER_DEVICES_MAX)).await?;
+                (devices, next) = self.part(node, shard, after).await?;
                 for (key, device) in devices {
                     visit(key, device);
                 }
@@ -118,14 +140,17 @@ impl ShardQuery for v1::DeviceListQuery {
     const NAME: &'static str = "api_device_list";
     type Answer = v1::DeviceList;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::DeviceList, String> {
-        let conditions = self.conditions.as_ref().ok_or("the query has no regions")?;
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::DeviceList, AnswerError> {
+        let conditions = self
+            .conditions
+            .as_ref()
+            .ok_or(AnswerError::Missing("regions"))?;
         let count = count_of(self.count).min(ANSWER_DEVICES_MAX);
         let mut list = v1::DeviceList::default();
         for _ in 0..CHUNKS_MAX {
             // Lets other tasks run between the parts of a large shard.
             tokio::task::yield_now().await;
-            let state = shard.answering_replica()?;
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             let after = list.more_after.as_deref().unwrap_or(&self.after);
             let keys = state.positions().names_after(after, CHUNK);
             for key in &keys {

@@ -1,11 +1,12 @@
 //! All that the shards know of the devices with given keys.
 //!
 //! `questions ─► **device states** ─► handlers, jobs`. A device that has changed its shard is known
-//! to several of them, and the newest state counts. The caller of this module checks the regions.
+//! to several of them, and the newest state counts. Its region decides which scopes cover it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::Shard;
 use meridian_geo_engine::{DeviceView, Located, PresenceStatus, Residence};
@@ -15,7 +16,9 @@ use meridian_proto::cluster::v1::devices_by_key::Entry;
 use meridian_proto::cluster::v1::shown_device::Presence;
 use meridian_shard::{ShardState, fix_from_log, fix_to_log, log};
 
-use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask_all, unanswered};
+use crate::questions::{
+    ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask_all, unanswered,
+};
 
 /// After a query with more keys, other tasks may run.
 const KEYS_WITHOUT_PAUSE_MAX: usize = 100;
@@ -26,12 +29,19 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The devices with some keys, as they were when they were read.
 #[derive(Default)]
-pub struct DeviceStates(HashMap<String, Vec<(ShardIndex, Entry)>>);
+pub struct DeviceStates {
+    /// The regions of the scope that has read them.
+    regions: VisibleRegions,
+    by_key: HashMap<String, Vec<(ShardIndex, Entry)>>,
+}
 
 impl DeviceStates {
     /// Asks all shards for the devices with these keys.
-    pub async fn read(node: &Node, keys: &[String]) -> Result<Self, QueryFailure> {
-        let mut states = DeviceStates::default();
+    pub async fn read(node: &Node, scope: &Scope, keys: &[String]) -> Result<Self, QueryFailure> {
+        let mut states = DeviceStates {
+            regions: scope.regions().clone(),
+            by_key: HashMap::new(),
+        };
         for keys in keys.chunks(ANSWER_DEVICES_MAX) {
             let query = v1::DevicesByKeyQuery {
                 keys: keys.to_vec(),
@@ -45,23 +55,35 @@ impl DeviceStates {
     }
 
     /// Asks all shards for one device.
-    pub async fn of_one(node: &Node, key: &str) -> Result<Self, QueryFailure> {
-        Self::read(node, &[key.to_owned()]).await
+    pub async fn of_one(node: &Node, scope: &Scope, key: &str) -> Result<Self, QueryFailure> {
+        Self::read(node, scope, &[key.to_owned()]).await
     }
 
     fn add(&mut self, shard: ShardIndex, entries: Vec<Entry>) {
         for entry in entries {
-            let known = self.0.entry(entry.key.clone()).or_default();
+            let known = self.by_key.entry(entry.key.clone()).or_default();
             known.push((shard, entry));
         }
     }
 
     fn entries(&self, key: &str) -> &[(ShardIndex, Entry)] {
-        self.0.get(key).map(Vec::as_slice).unwrap_or_default()
+        self.by_key.get(key).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The state of a device.
+    /// The state of a device, if it is in a region of the scope.
     pub fn view(&self, key: &str) -> Option<DeviceView> {
+        self.view_anywhere(key)
+            .filter(|view| self.regions.has(&view.region))
+    }
+
+    /// Whether a device is in a region that the scope does not cover. A read then refuses other
+    /// data about that device.
+    pub fn is_hidden(&self, key: &str) -> bool {
+        self.view_anywhere(key)
+            .is_some_and(|view| !self.regions.has(&view.region))
+    }
+
+    fn view_anywhere(&self, key: &str) -> Option<DeviceView> {
         let states = self.entries(key).iter();
         let states = states.filter_map(|(_, entry)| entry.state.as_ref());
         // After an upgrade from an earlier release, several shards may have the device.
@@ -69,17 +91,17 @@ impl DeviceStates {
         view_of(newest.clone()).map(|(_, view)| view)
     }
 
-    /// The last position of a device.
+    /// The last position of a device, if that is in a region of the scope.
     pub fn position(&self, key: &str) -> Option<Located> {
         let positions = self.entries(key).iter();
         let positions = positions.filter_map(|(_, entry)| entry.position.as_ref());
         let newest = positions.max_by_key(|position| time_of(position.fix.as_ref()))?;
-        located_of(newest.clone())
+        located_of(newest.clone()).filter(|last| self.regions.has(&last.region))
     }
 
     /// Whether a shard has a device, or a record of its move to another one. Such a record stays
     /// until the device is deleted.
-    pub fn is_known(&self, key: &str) -> bool {
+    pub(crate) fn is_known(&self, key: &str) -> bool {
         let mut entries = self.entries(key).iter();
         entries.any(|(_, entry)| entry.moves.is_some())
     }
@@ -92,7 +114,7 @@ impl DeviceStates {
     }
 
     /// Whether a shard has released a device, and no other one has taken it over.
-    pub fn is_between_shards(&self, key: &str) -> bool {
+    pub(crate) fn is_between_shards(&self, key: &str) -> bool {
         let places = self.entries(key).iter().map(|(_, entry)| entry);
         let places = places.filter(|entry| entry.state.is_some() || entry.departure.is_some());
         let newest = places.max_by_key(|entry| (entry.moves, entry.departure.is_some()));
@@ -103,7 +125,7 @@ impl DeviceStates {
 /// Asks all shards for some devices. One shard may answer before it takes a device over, and the
 /// former one after it has deleted its copy, because replicas lag or answer late. The new shard
 /// must then catch up, and all are asked again.
-pub async fn ask_for_devices<'a>(
+pub(crate) async fn ask_for_devices<'a>(
     node: &'a Node,
     query: &'a v1::DevicesByKeyQuery,
 ) -> Result<Vec<(&'a Shard, v1::DevicesByKey)>, QueryFailure> {
@@ -144,9 +166,13 @@ fn missed_moves<'a>(
     missed.collect()
 }
 
-/// The state of the device with this key.
-pub async fn view(node: &Node, key: &str) -> Result<Option<DeviceView>, QueryFailure> {
-    Ok(DeviceStates::of_one(node, key).await?.view(key))
+/// The state of the device with this key, if it is in a region of `scope`.
+pub async fn view(
+    node: &Node,
+    scope: &Scope,
+    key: &str,
+) -> Result<Option<DeviceView>, QueryFailure> {
+    Ok(DeviceStates::of_one(node, scope, key).await?.view(key))
 }
 
 fn time_of(fix: Option<&log::Fix>) -> Option<i64> {
@@ -157,13 +183,13 @@ impl ShardQuery for v1::DevicesByKeyQuery {
     const NAME: &'static str = "api_devices_by_key";
     type Answer = v1::DevicesByKey;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::DevicesByKey, String> {
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::DevicesByKey, AnswerError> {
         let mut answer = v1::DevicesByKey::default();
         if self.with_progress {
             // Read first, so that the devices are at least as new.
             answer.applied_index = shard.group.status().applied_index;
         }
-        answer.devices = entries_in(&*shard.answering_replica()?, &self.keys);
+        answer.devices = entries_in(&*shard.replica().ok_or(AnswerError::NoReplica)?, &self.keys);
         if self.with_progress && !answer.devices.is_empty() {
             let groups = &node.cluster.groups;
             answer.leader_heard_ms = meridian_cluster::leader_silence_ms(groups, shard);
@@ -252,7 +278,7 @@ pub(crate) fn shown_position(located: Located) -> v1::ShownPosition {
 }
 
 /// A position from an answer. `None` for a fix that no shard admits.
-pub fn located_of(shown: v1::ShownPosition) -> Option<Located> {
+pub(crate) fn located_of(shown: v1::ShownPosition) -> Option<Located> {
     Some(Located {
         device: shown.key,
         region: shown.region,
@@ -286,6 +312,44 @@ mod tests {
         assert_eq!(states.view("bus"), shard.device("bus"));
         assert_eq!(states.position("bus"), shard.positions().get("bus"));
         states
+    }
+
+    #[test]
+    fn a_device_that_has_left_the_scope_does_not_show_its_older_state() {
+        let entry = |region: &str, ts_ms| {
+            let fix = || {
+                Some(log::Fix {
+                    ts_ms,
+                    ..Default::default()
+                })
+            };
+            Entry {
+                key: "bus".to_owned(),
+                state: Some(v1::ShownDevice {
+                    region: region.to_owned(),
+                    last: fix(),
+                    ..Default::default()
+                }),
+                position: Some(v1::ShownPosition {
+                    region: region.to_owned(),
+                    fix: fix(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            }
+        };
+        for (region, is_covered) in [("hel", false), ("oulu", true)] {
+            let mut states = DeviceStates {
+                regions: VisibleRegions::only([region.to_owned()]),
+                by_key: HashMap::new(),
+            };
+            states.add(ShardIndex(0), vec![entry("hel", 1000)]);
+            states.add(ShardIndex(1), vec![entry("oulu", 2000)]);
+            assert_eq!(states.view("bus").is_some(), is_covered);
+            assert_eq!(states.position("bus").is_some(), is_covered);
+            assert_eq!(states.is_hidden("bus"), !is_covered);
+            assert!(!states.is_hidden("tram"));
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_base::clock::wall_ms;
 use meridian_core::router::{Owner, RoutedMessage, topic};
-use meridian_core::shards::Shard;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_core::tracking::Tracking;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
@@ -20,12 +20,23 @@ use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
 use meridian_shard::{Offset, log};
 
-use crate::questions::{LONG_TIMEOUT, ShardQuery, ask};
+use crate::questions::{AnswerError, LONG_TIMEOUT, QueryFailure, ShardQuery, ask};
 
 /// Retained messages that are looked at while the shard is locked.
 const VISITS_MAX: usize = 1000;
 /// Keys in one query that searches all messages or events of a shard.
 pub(crate) const KEYS_MAX: usize = 100_000;
+
+/// Why a retained message of a feed was not cleared.
+#[derive(Debug, thiserror::Error)]
+pub enum FeedClearingError {
+    #[error(transparent)]
+    Search(#[from] QueryFailure),
+    #[error("its topic is not valid")]
+    Topic,
+    #[error(transparent)]
+    Refused(#[from] CommandRefusal),
+}
 
 /// Whether a message to a feed is about one of these devices.
 pub(crate) fn is_about(
@@ -41,7 +52,7 @@ pub(crate) fn is_about(
 }
 
 /// Clears the retained messages of feeds that are about these devices.
-pub async fn clear_retained(node: &Node, keys: &[String]) -> Result<(), String> {
+pub(crate) async fn clear_retained(node: &Node, keys: &[String]) -> Result<(), FeedClearingError> {
     for filter in node.broker.tracking.geo.feed_filters() {
         for keys in keys.chunks(KEYS_MAX) {
             let query = v1::ForgottenFeedsQuery {
@@ -50,10 +61,9 @@ pub async fn clear_retained(node: &Node, keys: &[String]) -> Result<(), String> 
             };
             for shard in node.shards.iter() {
                 let found = ask(node, shard, &query).await;
-                for name in found.map_err(|failure| failure.to_string())?.names {
-                    let topic = topic(&name).ok_or("its topic is not valid")?;
-                    let cleared = node.broker.publish(clearing(topic)).await;
-                    cleared.map_err(|error| error.to_string())?;
+                for name in found?.names {
+                    let topic = topic(&name).ok_or(FeedClearingError::Topic)?;
+                    node.broker.publish(clearing(topic)).await?;
                 }
             }
         }
@@ -66,9 +76,9 @@ impl ShardQuery for v1::ForgottenFeedsQuery {
     const TIMEOUT: Duration = LONG_TIMEOUT;
     type Answer = v1::NameList;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::NameList, String> {
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::NameList, AnswerError> {
         let filter = self.filter.parse::<TopicFilter>().ok();
-        let filter = filter.ok_or("the query has no valid topic filter")?;
+        let filter = filter.ok_or(AnswerError::Missing("valid topic filter"))?;
         let keys = self.keys.iter().cloned().collect();
         let names = retained(&node.broker.tracking, shard, &filter, &keys).await?;
         Ok(v1::NameList { names })
@@ -81,7 +91,7 @@ async fn retained(
     shard: &Shard,
     filter: &TopicFilter,
     keys: &HashSet<String>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, AnswerError> {
     let mut found = Vec::new();
     let mut cursor = None;
     loop {
@@ -96,7 +106,7 @@ async fn retained(
         let from = (cursor, VISITS_MAX);
         let below = Offset(u64::MAX);
         cursor = {
-            let state = shard.answering_replica()?;
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             state.scan_retained(filter, from, below, wall_ms(), visit)
         };
         if cursor.is_none() {

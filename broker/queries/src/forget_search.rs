@@ -15,12 +15,12 @@ use meridian_core::tracking::Tracking;
 use meridian_geo_engine::Residence;
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
-use meridian_shard::{DeviceTopics, Offset, log};
+use meridian_shard::{DeviceTopics, Offset, QueueSearch, log};
 use prost::Message as _;
 
-use crate::forget_feeds::{self, KEYS_MAX};
+use crate::forget_feeds::{self, FeedClearingError, KEYS_MAX};
 use crate::history::events::CHUNK;
-use crate::questions::{LONG_TIMEOUT, QueryFailure, ShardQuery, ask, count_of};
+use crate::questions::{AnswerError, LONG_TIMEOUT, QueryFailure, ShardQuery, ask, count_of};
 
 /// Devices that one command forgets.
 pub const DEVICES_MAX: usize = 500;
@@ -34,12 +34,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Keys and bytes of rows in one question to another node.
 const ROW_KEYS_MAX: usize = 5000;
 const ROW_BYTES_MAX: u64 = 16 << 20;
+/// Messages in queues that one command looks at, approximately.
+const QUEUED_MAX: usize = 20_000;
 
-/// The devices to delete.
+/// The devices to delete. Their data are found in all regions, also in those that they have left.
 pub struct Forgotten {
     pub keys: HashSet<String>,
     /// The same keys, sorted.
-    pub sorted: Vec<String>,
+    sorted: Vec<String>,
     /// The patterns of `geo.input`, of the other settings for input topics, of the topics of sinks,
     /// and of reports in protobuf.
     pub inputs: Vec<String>,
@@ -59,9 +61,21 @@ impl Forgotten {
     }
 
     /// The device that a message is about, if it is one of these.
-    pub fn device_of(&self, message: &log::Message) -> Option<String> {
+    fn device_of(&self, message: &log::Message) -> Option<String> {
         let device = self.topics.device_of(message)?;
         self.keys.contains(&*device).then(|| device.into_owned())
+    }
+
+    /// Searches the queues of the sessions after client id `after`. Each node has all shards that
+    /// have sessions.
+    pub fn search_queues(&self, shard: &Shard, after: &str) -> Option<QueueSearch> {
+        let state = shard.replica()?;
+        state.search_queues(after, QUEUED_MAX, |message| self.device_of(message))
+    }
+
+    /// Clears the retained messages of feeds that are about the devices.
+    pub async fn clear_feeds(&self, node: &Node) -> Result<(), FeedClearingError> {
+        forget_feeds::clear_retained(node, &self.sorted).await
     }
 
     fn in_query(&self, keys: &[String]) -> Option<v1::ForgottenDevices> {
@@ -76,7 +90,8 @@ impl Forgotten {
     /// and advances it. Returns none if no such device is left.
     pub async fn next_states(
         &self,
-        (node, shard): (&Node, &Shard),
+        node: &Node,
+        shard: &Shard,
         only_moved: bool,
         next: &mut usize,
     ) -> Result<Vec<String>, QueryFailure> {
@@ -209,11 +224,14 @@ impl ShardQuery for v1::ForgottenStatesQuery {
     const TIMEOUT: Duration = Duration::from_secs(5);
     type Answer = v1::ForgottenStates;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::ForgottenStates, String> {
-        let devices = self.devices.as_ref().ok_or("the query has no devices")?;
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::ForgottenStates, AnswerError> {
+        let devices = self
+            .devices
+            .as_ref()
+            .ok_or(AnswerError::Missing("devices"))?;
         let topics = DeviceTopics::new(&devices.inputs, node.cluster.agreed.device_keys());
-        let is_meant = |key: &str| -> Result<bool, String> {
-            let state = shard.answering_replica()?;
+        let is_meant = |key: &str| -> Result<bool, AnswerError> {
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             Ok(match self.only_moved {
                 true => state.residence(key).moves() > Some(0),
                 false => {
@@ -246,11 +264,14 @@ impl ShardQuery for v1::ForgottenEventsQuery {
     const TIMEOUT: Duration = Duration::from_secs(5);
     type Answer = v1::ForgottenEvents;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::ForgottenEvents, String> {
-        let devices = self.devices.clone().ok_or("the query has no devices")?;
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::ForgottenEvents, AnswerError> {
+        let devices = self
+            .devices
+            .clone()
+            .ok_or(AnswerError::Missing("devices"))?;
         let forgotten = Forgotten::new(node, devices.keys.into_iter().collect(), devices.inputs);
         let found = {
-            let state = shard.answering_replica()?;
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             v1::ForgottenEvents {
                 events: Vec::new(),
                 next: self.from.max(state.first_offset().0),
@@ -260,8 +281,7 @@ impl ShardQuery for v1::ForgottenEventsQuery {
         let (broker, shards) = (Arc::clone(&node.broker), Arc::clone(&node.shards));
         let index = shard.index;
         let search = move || forgotten.search_events((&broker.tracking, shards.get(index)), found);
-        let found = runtime::blocking(search).await;
-        found.map_err(|error| error.to_string())
+        Ok(runtime::blocking(search).await?)
     }
 }
 
@@ -270,9 +290,9 @@ impl ShardQuery for v1::ForgottenRowsQuery {
     const TIMEOUT: Duration = LONG_TIMEOUT;
     type Answer = v1::ForgottenRows;
 
-    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::ForgottenRows, String> {
+    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::ForgottenRows, AnswerError> {
         let first = {
-            let state = shard.answering_replica()?;
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             let days = state.history_days().sizes().map(|(day, _)| day);
             days.filter(|day| *day >= self.from_day).min()
         };
@@ -283,7 +303,7 @@ impl ShardQuery for v1::ForgottenRowsQuery {
         let rows = read_stored(shard, move |own| own.erasure(&keys, day));
         let mut found = v1::ForgottenRows {
             day: Some(day),
-            rows: rows.await.ok_or("it is replacing the shard")?,
+            rows: rows.await.ok_or(AnswerError::Replacing)?,
             is_too_large: false,
         };
         if self.keys.len() > 1 && found.encoded_len() as u64 > self.bytes_max {

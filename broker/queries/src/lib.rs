@@ -2,20 +2,29 @@
 //!
 //! `API, fleet ─► **queries** ─► a replica of each shard`. The replica is that of this node if
 //! there is one. Nothing here knows HTTP.
+//!
+//! Each public read takes a [`Scope`](meridian_auth::Scope), and returns only the data that the
+//! scope covers. The few exceptions serve the cluster's own work, and `broker/api/clippy.toml`
+//! keeps them from handlers.
 
 // Most public fields have a name and a type that say all, and the comment of a field of a schema
 // becomes a part of the OpenAPI document.
 #![allow(missing_docs)]
 
+pub mod changed_devices;
+mod covered;
 pub mod device_in_region;
 pub mod device_keys;
 pub mod device_list;
 pub mod device_states;
+pub mod explanation;
 pub mod fences;
 pub mod forget_feeds;
 pub mod forget_search;
 pub mod history;
-mod job_ids;
+pub mod job_ids;
+pub mod last_position;
+pub mod live_events;
 pub mod located;
 pub mod questions;
 pub mod trips;
@@ -37,6 +46,7 @@ pub fn answer_other_nodes(node: &Arc<Node>) {
     register::<v1::ForgottenFeedsQuery>(node);
     register::<v1::ForgottenRowsQuery>(node);
     register::<v1::ForgottenStatesQuery>(node);
+    register::<v1::JobIdsQuery>(node);
     register::<v1::KeyPrefixesQuery>(node);
     register::<v1::NearestPositionsQuery>(node);
     register::<v1::PastVisitorsQuery>(node);

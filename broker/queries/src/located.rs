@@ -1,4 +1,4 @@
-//! Searches the last positions in all shards, for a caller that sees some regions.
+//! Searches the last positions in all shards, for a scope.
 //!
 //! `questions ─► **located** ─► handlers, jobs`. Each shard returns its first results.
 
@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_core::shards::Shard;
 use meridian_geo_engine::{Area, Circle, Coordinate, Located, device_name};
 use meridian_node::node::Node;
@@ -15,8 +15,8 @@ use meridian_shard::ShardState;
 
 use crate::device_states::{departure, located_of, shown_position};
 use crate::questions::{
-    ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask, ask_all, caller_regions, count_of, read_all,
-    sees,
+    ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, ask_all, caller_regions,
+    count_of, read_all, sees,
 };
 
 /// Devices that are visited while the shard is locked.
@@ -27,16 +27,50 @@ const PARTS_MAX: usize = 10;
 /// Finds the device that is nearest to a place.
 pub type FindNearest<'a> = &'a dyn Fn(Coordinate) -> Option<Located>;
 
-/// The `count` devices that are nearest to a place, the nearest first. `after`: the distance and
-/// the key of the last device of the page before.
+/// Asks for the `count` devices that are nearest to a place.
+pub struct NearestSearch<'a> {
+    pub center: Coordinate,
+    pub radius_m: Option<f64>,
+    /// The distance and the key of the last device of the page before.
+    pub after: Option<(f64, &'a str)>,
+    pub count: usize,
+}
+
+impl NearestSearch<'_> {
+    /// A first page, at any distance.
+    pub fn around(center: Coordinate, count: usize) -> Self {
+        NearestSearch {
+            center,
+            radius_m: None,
+            after: None,
+            count,
+        }
+    }
+}
+
+/// Asks for the first `count` devices in an area whose keys follow `after`.
+#[derive(Clone, Copy)]
+pub struct AreaPart<'a> {
+    pub after: &'a str,
+    pub count: usize,
+    /// Only devices whose last fix is of this time or later.
+    pub since_ms: i64,
+}
+
+/// The results of a search, the nearest first.
 pub async fn nearest(
     node: &Node,
-    (center, radius_m): (Coordinate, Option<f64>),
-    (after, count): (Option<(f64, &str)>, usize),
-    regions: &VisibleRegions,
+    scope: &Scope,
+    search: NearestSearch<'_>,
 ) -> Result<Vec<Located>, QueryFailure> {
+    let NearestSearch {
+        center,
+        radius_m,
+        after,
+        count,
+    } = search;
     let query = v1::NearestPositionsQuery {
-        regions: caller_regions(regions),
+        regions: caller_regions(scope.regions()),
         center: Some(place_in_query(center)),
         radius_m,
         count: count as u64,
@@ -57,7 +91,7 @@ pub async fn nearest(
 /// shard does not answer: no request fails for lack of a hint.
 pub async fn hint_by_nearest<T>(
     node: &Node,
-    regions: &VisibleRegions,
+    scope: &Scope,
     hint: impl Fn(FindNearest<'_>) -> T,
 ) -> Option<T> {
     let mut known: Vec<(Coordinate, Option<Located>)> = Vec::new();
@@ -74,7 +108,7 @@ pub async fn hint_by_nearest<T>(
                 None => return Some(result),
             }
         };
-        let found = nearest(node, (missing, None), (None, 1), regions).await;
+        let found = nearest(node, scope, NearestSearch::around(missing, 1)).await;
         known.push((missing, found.ok()?.pop()));
     }
 }
@@ -89,23 +123,18 @@ pub fn sort_by_distance(found: &mut [Located]) {
     found.sort_by(|a, b| by_distance(a, (b.distance_m.unwrap_or(0.0), b.device.as_str())));
 }
 
-/// The query for the first `count` devices in an area. A fence has the shape that each shard knows.
-pub fn area_query(
-    area: by_area::Area,
-    count: usize,
-    regions: &VisibleRegions,
-) -> v1::AreaPositionsQuery {
+fn area_query(scope: &Scope, area: Area<'_>, part: AreaPart<'_>) -> v1::AreaPositionsQuery {
     v1::AreaPositionsQuery {
-        regions: caller_regions(regions),
-        area: Some(area),
-        after: String::new(),
-        count: count as u64,
-        since_ms: i64::MIN,
+        regions: caller_regions(scope.regions()),
+        area: Some(area_in_query(area)),
+        after: part.after.to_owned(),
+        count: part.count as u64,
+        since_ms: part.since_ms,
     }
 }
 
 /// An area in a query.
-pub fn area_in_query(area: Area<'_>) -> by_area::Area {
+fn area_in_query(area: Area<'_>) -> by_area::Area {
     match area {
         Area::Box([west, south, east, north]) => by_area::Area::Sides(by_area::Sides {
             west,
@@ -121,11 +150,45 @@ pub fn area_in_query(area: Area<'_>) -> by_area::Area {
     }
 }
 
-/// The results of a query in all shards, by key.
+/// The keys of all devices that may be in an area. A fence has the shape of `fences_revision`.
+pub async fn candidates_in(
+    node: &Node,
+    scope: &Scope,
+    area: Area<'_>,
+    fences_revision: u64,
+) -> Result<BTreeSet<String>, QueryFailure> {
+    let mut keys = BTreeSet::new();
+    for shard in node.shards.iter() {
+        // A shard gets a change of the fences after the meta group.
+        let lags = shard.outline().fences_revision() < fences_revision;
+        let area = match area {
+            Area::Fence(fence) if lags => Area::Box(fence.envelope()),
+            _ => area,
+        };
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let part = AreaPart {
+                after: &after,
+                count: ANSWER_DEVICES_MAX,
+                since_ms: i64::MIN,
+            };
+            let list = ask(node, shard, &area_query(scope, area, part)).await?;
+            keys.extend(list.positions.into_iter().map(|position| position.key));
+            next = list.more_after;
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(keys)
+}
+
+/// Devices in an area, by key. A fence has the shape that each shard knows.
 pub async fn in_area(
     node: &Node,
-    query: &v1::AreaPositionsQuery,
+    scope: &Scope,
+    area: Area<'_>,
+    part: AreaPart<'_>,
 ) -> Result<Vec<Located>, QueryFailure> {
+    let query = area_query(scope, area, part);
     let mut positions = Vec::new();
     for (_, found) in read_all(node, |shard| in_area_of(node, shard, query.clone())).await? {
         positions.extend(found);
@@ -190,9 +253,9 @@ fn place_in_query(at: Coordinate) -> v1::PlaceE7 {
     }
 }
 
-fn place_of(place: Option<v1::PlaceE7>) -> Result<Coordinate, String> {
+fn place_of(place: Option<v1::PlaceE7>) -> Result<Coordinate, AnswerError> {
     let place = place.and_then(|place| Coordinate::from_e7(place.lat_e7, place.lon_e7));
-    place.ok_or_else(|| "the query has no valid place".to_owned())
+    place.ok_or(AnswerError::Missing("valid place"))
 }
 
 fn count_staying(positions: &[v1::ShownPosition]) -> usize {
@@ -226,13 +289,13 @@ impl ShardQuery for v1::NearestPositionsQuery {
     const NAME: &'static str = "api_nearest_positions";
     type Answer = v1::PositionList;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::PositionList, String> {
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::PositionList, AnswerError> {
         let (center, wanted) = (place_of(self.center)?, count_of(self.count));
         let radius_m = self.radius_m.unwrap_or(f64::INFINITY);
         let after = (self.after_distance_m).map(|distance_m| (distance_m, &*self.after_key));
         let mut count = wanted;
         loop {
-            let state = shard.answering_replica()?;
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             let mut found = state.positions().within(center, radius_m, count);
             let are_all = found.len() < count;
             found.retain(|located| after.is_none_or(|last| by_distance(located, last).is_gt()));
@@ -255,7 +318,7 @@ impl ShardQuery for v1::AreaPositionsQuery {
     const NAME: &'static str = "api_area_positions";
     type Answer = v1::PositionList;
 
-    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::PositionList, String> {
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::PositionList, AnswerError> {
         let mut left = count_of(self.count).min(ANSWER_DEVICES_MAX);
         let mut list = v1::PositionList::default();
         for _ in 0..PARTS_MAX {
@@ -280,10 +343,10 @@ fn part_of_area(
     shard: &Shard,
     query: &v1::AreaPositionsQuery,
     (after, count): (&str, usize),
-) -> Result<v1::PositionList, String> {
-    let state = shard.answering_replica()?;
+) -> Result<v1::PositionList, AnswerError> {
+    let state = shard.replica().ok_or(AnswerError::NoReplica)?;
     let page_of = |area: Area<'_>| state.positions().page(area, after, count, VISITS_MAX);
-    let mut page = match query.area.as_ref().ok_or("the query has no area")? {
+    let mut page = match query.area.as_ref().ok_or(AnswerError::Missing("area"))? {
         by_area::Area::Sides(of) => page_of(Area::Box([of.west, of.south, of.east, of.north])),
         by_area::Area::Disc(disc) => page_of(Area::Circle(Circle {
             center: place_of(disc.center)?,
@@ -318,10 +381,10 @@ impl ShardQuery for v1::KeyPrefixesQuery {
     const NAME: &'static str = "api_key_prefixes";
     type Answer = v1::NameList;
 
-    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, String> {
+    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, AnswerError> {
         let (mut names, mut after) = (Vec::new(), String::new());
         loop {
-            let state = shard.answering_replica()?;
+            let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             // Keys begin with the region, so one lookup finds the next region.
             let Some(key) = state.positions().names_after(&after, 1).pop() else {
                 return Ok(v1::NameList { names });

@@ -1,6 +1,6 @@
 //! Reads the state of a shard: on this node if it has a replica, or else on another one.
 //!
-//! `handler ─► **question** ─► a replica ─► answer`. Each kind of query has one function that
+//! `read ─► **question** ─► a replica ─► answer`. Each kind of query has one function that
 //! answers it, so a light node gives the answers of a full one. The asking node has checked the
 //! caller, and its query names the regions that the caller sees.
 
@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use meridian_auth::VisibleRegions;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
-use meridian_core::shards::{Question, Respondent, Shard, Shards, Unanswered};
+use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
 use meridian_shard::Offset;
@@ -26,11 +26,13 @@ pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 const APPLY_TIMEOUT: Duration = Duration::from_millis(800);
 /// For so long after the timeout of the first node, further ones are asked.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause between two attempts.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Interval between two looks at the outlines.
+const OUTLINE_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between two looks at a replica that lags. Its changes come from two Raft groups.
+const APPLY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A read of one shard. Each node must [`register`] it.
-pub trait ShardQuery: Message + Default + 'static {
+pub(crate) trait ShardQuery: Message + Default + 'static {
     /// See [`Question::NAME`].
     const NAME: &'static str;
     /// Maximum wait for one node.
@@ -38,19 +40,41 @@ pub trait ShardQuery: Message + Default + 'static {
 
     type Answer: Message + Default + 'static;
 
-    /// Answers from the replica of this node. An error is in words, and names no shard.
+    /// Answers from the replica of this node.
     fn answer(
         &self,
         node: &Node,
         shard: &Shard,
-    ) -> impl Future<Output = Result<Self::Answer, String>> + Send;
+    ) -> impl Future<Output = Result<Self::Answer, AnswerError>> + Send;
+}
+
+/// Why a replica has not answered a query. No text names the shard.
+#[derive(Debug, thiserror::Error)]
+pub enum AnswerError {
+    #[error("it has no replica of the shard")]
+    NoReplica,
+    #[error("its replica lags")]
+    Lagging,
+    #[error("its replica is moving to another node")]
+    Moving,
+    #[error("it is replacing the shard")]
+    Replacing,
+    #[error("it is stopping")]
+    Stopping,
+    /// Has the name of the missing part.
+    #[error("the query has no {0}")]
+    Missing(&'static str),
+    #[error(transparent)]
+    Undecodable(#[from] prost::DecodeError),
+    #[error(transparent)]
+    EventLog(#[from] std::io::Error),
 }
 
 /// Why a shard was not read. No text names the shard, which may be the region of another tenant.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryFailure {
     #[error("this node cannot read one of its shards ({0}): try again, or ask another node")]
-    Here(String),
+    Here(#[source] AnswerError),
     #[error("a part of the data is on other nodes, which have not answered: try again")]
     Unanswered,
 }
@@ -62,42 +86,33 @@ impl OperationError for QueryFailure {
 }
 
 /// Lets this node answer the queries of this kind that other nodes send.
-pub fn register<Q: ShardQuery>(node: &Arc<Node>) {
+pub(crate) fn register<Q: ShardQuery>(node: &Arc<Node>) {
     let question = AskApi::<Q>(Arc::downgrade(node), PhantomData);
     node.shards.questions.register(question);
 }
 
 /// Asks one shard. The answer includes all entries that earlier answers to this node have shown.
-pub async fn ask<Q: ShardQuery>(
+pub(crate) async fn ask<Q: ShardQuery>(
     node: &Node,
     shard: &Shard,
     query: &Q,
 ) -> Result<Q::Answer, QueryFailure> {
-    let begun = runtime::now();
-    loop {
-        let is_here = shard.has_replica();
-        let answer = match is_here {
-            true => ask_own_replica(node, shard, query).await,
-            false => Box::pin(ask_source(node, shard, query)).await,
-        };
-        match answer {
-            Ok(answer) => return Ok(answer),
-            Err(reason) if is_here && shard.has_replica() => {
-                return Err(QueryFailure::Here(reason));
-            }
-            Err(reason)
-                if runtime::since(begun) > Q::TIMEOUT + RETRY_TIMEOUT || shard.is_removed() =>
-            {
-                let shard = shard.name.clone();
-                return Err(unanswered(&Unanswered { shard, reason }));
-            }
-            Err(_) => runtime::sleep(RETRY_DELAY).await,
+    let attempt = || async {
+        if !shard.has_replica() {
+            return Box::pin(ask_source(node, shard, query)).await.map(Ok);
         }
-    }
+        match ask_own_replica(node, shard, query).await {
+            // The next attempt asks another node.
+            Err(error) if !shard.has_replica() => Err(error.to_string()),
+            answer => Ok(answer.map_err(QueryFailure::Here)),
+        }
+    };
+    let answer = shard.retry_read(Q::TIMEOUT + RETRY_TIMEOUT, attempt).await;
+    answer.map_err(|error| unanswered(&error))?
 }
 
 /// Asks all shards. The answers are in the order of the shard map.
-pub async fn ask_all<'a, Q: ShardQuery>(
+pub(crate) async fn ask_all<'a, Q: ShardQuery>(
     node: &'a Node,
     query: &'a Q,
 ) -> Result<Vec<(&'a Shard, Q::Answer)>, QueryFailure> {
@@ -106,7 +121,7 @@ pub async fn ask_all<'a, Q: ShardQuery>(
 
 /// Calls `read` for each shard: for one replica of this node after the other, and then for all
 /// other shards at once. The results are in the order of the shard map.
-pub async fn read_all<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
+pub(crate) async fn read_all<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
     node: &'a Node,
     read: impl Fn(&'a Shard) -> F,
 ) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {
@@ -132,32 +147,27 @@ pub(crate) async fn end_of_events(node: &Node, shard: &Shard) -> Result<Offset, 
 }
 
 /// The failure for the caller. Only the log of this node gets the name of the shard.
-pub fn unanswered(error: &dyn std::fmt::Display) -> QueryFailure {
+pub(crate) fn unanswered(error: &dyn std::fmt::Display) -> QueryFailure {
     tracing::info!(%error, "Could not read a shard for the API");
     QueryFailure::Unanswered
 }
 
 /// Waits until this node has a replica or the outline of each shard.
 pub(crate) async fn wait_for_outlines(node: &Node) -> Result<(), QueryFailure> {
-    let begun = runtime::now();
-    while !node.shards.iter().all(Shard::is_known) {
-        if runtime::since(begun) > RETRY_TIMEOUT {
-            return Err(QueryFailure::Unanswered);
-        }
-        runtime::sleep(RETRY_DELAY).await;
-    }
-    Ok(())
+    let are_known = || node.shards.iter().all(Shard::is_known);
+    let known = runtime::poll_until(runtime::now() + RETRY_TIMEOUT, OUTLINE_INTERVAL, are_known);
+    known.await.then_some(()).ok_or(QueryFailure::Unanswered)
 }
 
 async fn ask_own_replica<Q: ShardQuery>(
     node: &Node,
     shard: &Shard,
     query: &Q,
-) -> Result<Q::Answer, String> {
+) -> Result<Q::Answer, AnswerError> {
     // A replica that is new here may be older than the answers of its former source.
     let (may_be_new, shown) = (shard.remote.report().is_some(), shard.acknowledged_index());
     if may_be_new && !shard.has_applied(shown, APPLY_TIMEOUT).await {
-        return Err("its replica lags".to_owned());
+        return Err(AnswerError::Lagging);
     }
     answer_here(node, shard, query).await
 }
@@ -166,23 +176,24 @@ async fn answer_here<Q: ShardQuery>(
     node: &Node,
     shard: &Shard,
     query: &Q,
-) -> Result<Q::Answer, String> {
+) -> Result<Q::Answer, AnswerError> {
     let replica = shard.watch_replica();
     let answer = query.answer(node, shard).await?;
     // The files of a replica that has gone meanwhile look empty.
     match shard.has_replica() && matches!(replica.has_changed(), Ok(false)) {
         true => Ok(answer),
-        false => Err("its replica is moving to another node".to_owned()),
+        false => Err(AnswerError::Moving),
     }
 }
 
+/// An error is in words, as [`Shard::ask_node`] gives it and [`Shard::retry_read`] takes it.
 async fn ask_source<Q: ShardQuery>(
     node: &Node,
     shard: &Shard,
     query: &Q,
 ) -> Result<Q::Answer, String> {
     let source = shard.remote.source().ok_or("no leader is known")?;
-    let fences_revision = shard.state.lock().fences().revision;
+    let fences_revision = shard.outline().fences_revision();
     let query = v1::ApiQuery {
         query: query.encode_to_vec().into(),
         next_offset: shard.tail.head().0,
@@ -214,15 +225,24 @@ impl<Q: ShardQuery> Question for AskApi<Q> {
         shard: &Shard,
         asked: v1::ApiQuery,
     ) -> Result<v1::ApiAnswer, String> {
-        let node = self.0.upgrade().ok_or("it is stopping")?;
-        let begun = runtime::now();
-        while !has_changes(&node, shard, &asked)? {
-            if runtime::since(begun) > APPLY_TIMEOUT {
-                return Err("its replica lags".to_owned());
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
+        let answer = self.answer_other(shard, asked).await;
+        answer.map_err(|error| error.to_string())
+    }
+}
+
+impl<Q: ShardQuery> AskApi<Q> {
+    async fn answer_other(
+        &self,
+        shard: &Shard,
+        asked: v1::ApiQuery,
+    ) -> Result<v1::ApiAnswer, AnswerError> {
+        let node = self.0.upgrade().ok_or(AnswerError::Stopping)?;
+        let is_decided = || !matches!(has_changes(&node, shard, &asked), Ok(false));
+        runtime::poll_until(runtime::now() + APPLY_TIMEOUT, APPLY_INTERVAL, is_decided).await;
+        if !has_changes(&node, shard, &asked)? {
+            return Err(AnswerError::Lagging);
         }
-        let query = Q::decode(asked.query).map_err(|error| error.to_string())?;
+        let query = Q::decode(asked.query)?;
         let answer = answer_here(&node, shard, &query).await?;
         Ok(v1::ApiAnswer {
             answer: answer.encode_to_vec().into(),
@@ -232,16 +252,16 @@ impl<Q: ShardQuery> Question for AskApi<Q> {
 }
 
 /// Whether this node has the changes that the clients of the asking node may have seen.
-fn has_changes(node: &Node, shard: &Shard, asked: &v1::ApiQuery) -> Result<bool, String> {
+fn has_changes(node: &Node, shard: &Shard, asked: &v1::ApiQuery) -> Result<bool, AnswerError> {
     let has_meta = meta_index(node) >= asked.meta_index;
-    let state = shard.answering_replica()?;
+    let state = shard.replica().ok_or(AnswerError::NoReplica)?;
     Ok(has_meta
         && state.next_offset().0 >= asked.next_offset
         && state.fences().revision >= asked.fences_revision)
 }
 
 /// The regions of a caller, for a query.
-pub fn caller_regions(regions: &VisibleRegions) -> Option<v1::CallerRegions> {
+pub(crate) fn caller_regions(regions: &VisibleRegions) -> Option<v1::CallerRegions> {
     Some(v1::CallerRegions {
         has_all: regions.names().is_none(),
         names: regions.names().into_iter().flatten().cloned().collect(),

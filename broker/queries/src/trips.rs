@@ -6,6 +6,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use meridian_auth::Scope;
 use meridian_geo_engine::{AlertKind, Coordinate, STOP_RADIUS_M, distance_m};
 use meridian_node::node::Node;
 use meridian_proto::v1;
@@ -14,7 +15,7 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::history::{HistoryQueryError, events};
+use crate::history::{HistoryQueryError, events, stored};
 
 /// The alert about a stop may have a later time than the departure after it, if the clock has
 /// raised it while the device stored its positions. The search for it goes on for so long.
@@ -49,28 +50,59 @@ pub struct Trip {
     pub stop_s: Option<i64>,
 }
 
-/// The trips of the device with this name since `since_ms`, from the event logs. `None` if these
-/// have too many events. `is_wanted` selects the regions.
-pub async fn logged_trips(
+/// The trips of the device with this name that begin in `times`, oldest first. `None` if the
+/// history is not ready, and the event logs have too many events.
+pub async fn by_name(
     node: &Arc<Node>,
+    scope: &Scope,
     device: String,
-    since_ms: i64,
-    is_wanted: impl Fn(&str) -> bool + Send + 'static,
+    region: Option<String>,
+    times: RangeInclusive<i64>,
 ) -> Result<Option<Vec<Trip>>, HistoryQueryError> {
-    let pick = move |event: &log::Event| step(event, &device, &is_wanted);
-    let steps = events::all(node, since_ms, pick).await?;
-    Ok(steps.map(|steps| trips(steps.into_iter())))
+    let keys = stored::keys_of(node, scope, &device, region.as_deref()).await?;
+    let (scope, until_ms) = (scope.clone(), *times.end());
+    let is_wanted = move |its: &str| {
+        scope.has_region(its) && region.as_deref().is_none_or(|region| region == its)
+    };
+    let mut found = if stored::is_ready(node).await? {
+        stored_trips(node, keys, times, is_wanted).await?
+    } else {
+        let pick = move |event: &log::Event| step(event, &device, &is_wanted);
+        let Some(steps) = events::all(node, *times.start(), pick).await? else {
+            return Ok(None);
+        };
+        trips(steps.into_iter())
+    };
+    found.sort_by_key(|trip| trip.start.ts);
+    found.retain(|trip| trip.start.ts <= until_ms);
+    Ok(Some(found))
 }
 
 /// The trips of the device with this key that begin in `times`, and maybe one later trip.
-/// `is_wanted` selects the regions.
-pub fn stored_trips(
-    history: &HistoryReader<'_>,
-    key: &str,
+pub async fn by_key(
+    node: &Node,
+    scope: &Scope,
+    key: String,
     times: RangeInclusive<i64>,
-    is_wanted: &dyn Fn(&str) -> bool,
-) -> Vec<Trip> {
-    trips(stored_steps(&history.of_device(key), times, is_wanted).into_iter())
+) -> Result<Vec<Trip>, HistoryQueryError> {
+    let scope = scope.clone();
+    stored_trips(node, vec![key], times, move |its| scope.has_region(its)).await
+}
+
+/// `is_wanted` selects the regions.
+async fn stored_trips(
+    node: &Node,
+    keys: Vec<String>,
+    times: RangeInclusive<i64>,
+    is_wanted: impl Fn(&str) -> bool + Send + 'static,
+) -> Result<Vec<Trip>, HistoryQueryError> {
+    let read = move |history: &HistoryReader<'_>| {
+        let of_device = |key: &String| {
+            trips(stored_steps(&history.of_device(key), times.clone(), &is_wanted).into_iter())
+        };
+        keys.iter().flat_map(of_device).collect()
+    };
+    stored::read(node, read).await
 }
 
 /// The steps of the trips that begin in `times`, from the history.

@@ -1,4 +1,4 @@
-//! The caller of the API: its user, its role and its regions.
+//! The caller of the API: its user, its role and its scope.
 //!
 //! `request ─► guard ─► **caller** ─► handler`. A caller is proved by the API token, a named token,
 //! a session, a user name with its password, a JSON Web Token, or a client certificate. Without any
@@ -13,11 +13,11 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use meridian_auth::Scope;
 use meridian_auth::{
-    ApiProof, ApiUser, Grant, NamedToken, Role, SignInError, Tenant, VisibleRegions,
+    ApiProof, ApiUser, Grant, NamedToken, Role, Scope, SignInError, Tenant, VisibleRegions,
 };
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
 use meridian_base::secret::same;
 use meridian_gateways::http::HttpProblem;
 
@@ -51,7 +51,7 @@ pub struct LastCatchUp(parking_lot::Mutex<Option<Instant>>);
 
 impl LastCatchUp {
     fn is_within(&self, age: Duration) -> bool {
-        self.0.lock().is_some_and(|at| at.elapsed() < age)
+        self.0.lock().is_some_and(|at| runtime::since(at) < age)
     }
 }
 
@@ -60,16 +60,22 @@ impl LastCatchUp {
 pub(crate) struct Caller {
     /// Name of the user; `None` if the API asks for no sign-in.
     pub(crate) user: Option<String>,
-    /// Role and regions. In a tenant, the regions are always a list, also those of an admin.
-    pub(crate) grant: Grant,
-    /// The tenant of the caller, which is active; `None` for the provider.
-    pub(crate) tenant: Option<Arc<Tenant>>,
+    pub(crate) role: Role,
     /// The session, if the request has its token.
     pub(crate) session: Option<SessionClaims>,
     /// The named token, if that is the proof.
     pub(crate) token: Option<Arc<NamedToken>>,
-    /// Covers no region until the tenant of the caller is known.
     scope: Scope,
+}
+
+/// A caller whose tenant is not looked up yet. [`ProvedCaller::confined`] makes a [`Caller`] of it,
+/// and nothing else does.
+pub(super) struct ProvedCaller {
+    user: Option<String>,
+    /// The rights that the proof names, which may exceed those of the tenant.
+    pub(super) grant: Grant,
+    session: Option<SessionClaims>,
+    token: Option<Arc<NamedToken>>,
 }
 
 /// How a request proves its caller. The handlers get it from the guard.
@@ -93,7 +99,7 @@ pub(crate) struct RequestCredentials {
 
 /// A proved user, with the proof that a session is bound to.
 pub(crate) struct AuthenticatedUser {
-    pub(crate) caller: Caller,
+    pub(super) caller: ProvedCaller,
     pub(crate) holder: Holder,
     pub(crate) secret: Vec<u8>,
     /// Fingerprint of the key that signed the JSON Web Token, if the user has one.
@@ -125,7 +131,7 @@ impl CallerProof {
             true if !is_current => false,
             true if api.last_catch_up.is_within(CATCH_UP_INTERVAL) => true,
             true => {
-                let asked = Instant::now();
+                let asked = runtime::now();
                 if api.node.cluster.meta.catch_up().await {
                     *api.last_catch_up.0.lock() = Some(asked);
                     return self.known_caller(api).await;
@@ -139,7 +145,7 @@ impl CallerProof {
     /// Finds the caller by the accounts that this node has.
     async fn known_caller(&self, api: &Api) -> Result<Caller, HttpProblem> {
         let proved = match self.credentials.clone() {
-            _ if !must_sign_in(api) && self.is_local_name => Ok(Caller::local()),
+            _ if !must_sign_in(api) && self.is_local_name => Ok(ProvedCaller::local()),
             _ if !must_sign_in(api) => Err(wrong_host()),
             Some(credentials) => find(api, &self.client, credentials).await,
             None => by_certificate(api, &self.client)
@@ -155,13 +161,15 @@ impl CallerProof {
             && by_certificate(api, &self.client).is_none()
     }
 
-    /// Returns when the caller no longer has exactly the rights of `grant`. An answer that lasts,
+    /// Returns when the caller no longer has exactly the rights of `first`. An answer that lasts,
     /// such as a stream, ends then.
-    pub(crate) async fn lapsed(self, api: Arc<Api>, grant: Grant) {
+    pub(crate) async fn lapsed(self, api: Arc<Api>, first: Caller) {
         loop {
-            tokio::time::sleep(REAUTHENTICATION_INTERVAL).await;
+            runtime::sleep(REAUTHENTICATION_INTERVAL).await;
             let caller = self.caller(&api).await;
-            let is_same = caller.is_ok_and(|caller| caller.grant == grant);
+            let is_same = caller.is_ok_and(|caller| {
+                caller.role == first.role && caller.scope.regions() == first.scope.regions()
+            });
             if !is_same || !self.client.has_valid_certificate() {
                 return;
             }
@@ -194,67 +202,69 @@ impl RequestCredentials {
     }
 }
 
-impl Caller {
+impl ProvedCaller {
     fn new(user: String, grant: Grant) -> Self {
-        Caller {
+        ProvedCaller {
             user: Some(user),
             grant,
-            tenant: None,
             session: None,
             token: None,
-            scope: no_scope(),
         }
     }
 
     /// A caller on this machine, while the API asks for no sign-in.
     fn local() -> Self {
-        Caller {
+        ProvedCaller {
             user: None,
             grant: everything(),
-            tenant: None,
             session: None,
             token: None,
-            scope: no_scope(),
         }
     }
 
-    /// Finds the tenant of a proved caller, and leaves the caller only the regions of that tenant.
-    pub(super) fn confined(mut self, api: &Api) -> Result<Self, HttpProblem> {
+    /// Finds the tenant of the caller, and leaves the caller only the regions of that tenant.
+    pub(super) fn confined(self, api: &Api) -> Result<Caller, HttpProblem> {
         let accounts = api.node.broker.auth.cluster();
-        self.tenant = match (&self.token, &self.user) {
+        let tenant = match (&self.token, &self.user) {
             (Some(token), _) => accounts.tenant_of_id(&token.name),
             (None, Some(user)) => accounts.tenant_of_user(user),
             (None, None) => None,
         };
-        self.scope = Scope::of_caller(
-            self.user.as_deref(),
-            self.tenant.clone(),
-            &self.grant.regions,
-        );
-        let Some(tenant) = &self.tenant else {
-            return Ok(self);
-        };
-        if !tenant.is_active() {
+        if let Some(tenant) = tenant.as_ref().filter(|tenant| !tenant.is_active()) {
             return Err(HttpProblem::forbidden(format!(
                 "the tenant {} is suspended or removed: ask the operator of the cluster",
                 tenant.name
             )));
         }
-        self.grant = tenant.confine(&self.grant);
-        Ok(self)
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "each request gets its scope here"
+        )]
+        let scope = Scope::of_caller(self.user.as_deref(), tenant, &self.grant.regions);
+        Ok(Caller {
+            user: self.user,
+            role: self.grant.role,
+            session: self.session,
+            token: self.token,
+            scope,
+        })
     }
+}
 
+impl Caller {
     /// Whether the caller would belong to a tenant that this node does not have.
     fn may_have_unknown_tenant(&self) -> bool {
         let named = self.user.as_deref().and_then(Tenant::name_in_user);
-        self.tenant.is_none() && named.is_some()
+        self.scope.tenant().is_none() && named.is_some()
     }
 
     /// Whether the rights of the caller depend on a user, a token or a tenant of the cluster.
     fn is_of_cluster(&self, api: &Api) -> bool {
         let auth = &api.node.broker.auth;
         let is_user = |name: &str| auth.cluster().user(name).is_some() && !auth.is_in_file(name);
-        self.token.is_some() || self.tenant.is_some() || self.user.as_deref().is_some_and(is_user)
+        self.token.is_some()
+            || self.scope.tenant().is_some()
+            || self.user.as_deref().is_some_and(is_user)
     }
 
     /// Counts a request against the rate of the caller's token.
@@ -262,7 +272,7 @@ impl Caller {
         let Some(token) = &self.token else {
             return Ok(());
         };
-        token.take_request(Instant::now()).map_err(|wait| {
+        token.take_request(runtime::now()).map_err(|wait| {
             let (name, rate) = (&token.name, token.record.requests_per_s.unwrap_or_default());
             let detail = format!("the rate of the token {name} is {rate}/s: wait, and try again");
             HttpProblem::too_many(detail).retry_after(wait)
@@ -273,11 +283,6 @@ impl Caller {
     pub(crate) fn scope(&self) -> &Scope {
         &self.scope
     }
-
-    /// The regions that the caller sees.
-    pub(crate) fn regions(&self) -> &VisibleRegions {
-        self.scope().regions()
-    }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Caller {
@@ -287,10 +292,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         let caller = parts.extensions.get::<Caller>().cloned();
         caller.ok_or_else(HttpProblem::unauthorised)
     }
-}
-
-fn no_scope() -> Scope {
-    Scope::of_owner(None, &VisibleRegions::only([]))
 }
 
 fn everything() -> Grant {
@@ -325,7 +326,7 @@ pub(crate) fn not_known_yet(problem: HttpProblem) -> HttpProblem {
 }
 
 /// Finds the program that has a named token.
-fn by_named_token(api: &Api, client: &ApiPeer, secret: &[u8]) -> Result<Caller, HttpProblem> {
+fn by_named_token(api: &Api, client: &ApiPeer, secret: &[u8]) -> Result<ProvedCaller, HttpProblem> {
     let Some(token) = api.node.broker.auth.cluster().token_of(secret) else {
         // The name in a damaged token might be a part of its secret.
         log_refusal(api, client, Some(NAMED_TOKEN), SignInError::Wrong);
@@ -337,7 +338,7 @@ fn by_named_token(api: &Api, client: &ApiPeer, secret: &[u8]) -> Result<Caller, 
         return Err(HttpProblem::not_authenticated(detail));
     }
     let name = format!("{NAMED_TOKEN}{}", token.name);
-    let mut caller = Caller::new(name, token.record.grant.clone());
+    let mut caller = ProvedCaller::new(name, token.record.grant.clone());
     caller.token = Some(token);
     Ok(caller)
 }
@@ -347,7 +348,7 @@ async fn find(
     api: &Api,
     client: &ApiPeer,
     credentials: RequestCredentials,
-) -> Result<Caller, HttpProblem> {
+) -> Result<ProvedCaller, HttpProblem> {
     if NamedToken::name_in(&credentials.password).is_some() {
         return by_named_token(api, client, &credentials.password);
     }
@@ -359,7 +360,7 @@ async fn find(
         }
         if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {
             let auth = &api.node.broker.auth;
-            auth.look_for_token_key(key, Instant::now() + TURN_TIMEOUT)
+            auth.look_for_token_key(key, runtime::now() + TURN_TIMEOUT)
                 .await;
         }
         let ended = || Err(HttpProblem::not_authenticated(SESSION_ENDED));
@@ -370,14 +371,14 @@ async fn find(
 }
 
 /// Finds the caller that a client certificate names.
-fn by_certificate(api: &Api, client: &ApiPeer) -> Option<Result<Caller, HttpProblem>> {
+fn by_certificate(api: &Api, client: &ApiPeer) -> Option<Result<ProvedCaller, HttpProblem>> {
     let name = client.user()?;
     let (_, grant) = api.node.broker.auth.api_user(name)?;
     Some(with_role(name, grant))
 }
 
 /// Returns `None` if the session has ended.
-fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, HttpProblem>> {
+fn by_session(api: &Api, password: &[u8]) -> Option<Result<ProvedCaller, HttpProblem>> {
     let unverified = sessions::read(password)?;
     let (user, grant, secret) = match unverified.holder() {
         Holder::ApiToken => {
@@ -399,7 +400,7 @@ fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, HttpProblem>>
     };
     let session = unverified.verify(&api.node.cluster.meta.lock(), &secret)?;
     let caller = with_role(&user, grant);
-    Some(caller.map(|caller| Caller {
+    Some(caller.map(|caller| ProvedCaller {
         session: Some(session),
         ..caller
     }))
@@ -411,7 +412,7 @@ async fn by_company_session(
     api: &Api,
     client: &ApiPeer,
     token: &[u8],
-) -> Result<Caller, HttpProblem> {
+) -> Result<ProvedCaller, HttpProblem> {
     let ended = || HttpProblem::not_authenticated(SESSION_ENDED);
     let refused = |error| company_problem(api, client, None, &error, SESSION_ENDED);
     let unverified = sessions::read(token).ok_or_else(ended)?;
@@ -422,7 +423,7 @@ async fn by_company_session(
         (Holder::Oidc(name, grant), Some(oidc), _) => {
             let session = verify(&oidc.settings).ok_or_else(ended)?;
             oidc.require_key(&key).await.map_err(refused)?;
-            (session, Caller::new(name, grant))
+            (session, ProvedCaller::new(name, grant))
         }
         (Holder::Ldap { login, dn }, _, Some(ldap)) => {
             let session = verify(&[]).ok_or_else(ended)?;
@@ -435,7 +436,7 @@ async fn by_company_session(
         }
         _ => return Err(ended()),
     };
-    Ok(Caller {
+    Ok(ProvedCaller {
         session: Some(session),
         ..caller
     })
@@ -452,14 +453,14 @@ pub(crate) async fn prove(
         && same(token.expose().as_bytes(), &password)
     {
         return Ok(AuthenticatedUser {
-            caller: Caller::new(API_TOKEN.to_owned(), everything()),
+            caller: ProvedCaller::new(API_TOKEN.to_owned(), everything()),
             holder: Holder::ApiToken,
             secret: password.to_vec(),
             token_key: None,
             expires_s: None,
         });
     }
-    let until = Instant::now() + TURN_TIMEOUT;
+    let until = runtime::now() + TURN_TIMEOUT;
     let auth = &api.node.broker.auth;
     if let (Some(ldap), Some(login)) = (&api.company.ldap, &name)
         && !auth.is_local(login, &password)
@@ -520,10 +521,13 @@ async fn by_directory(
 }
 
 /// The caller for a user of the provider or the directory that `section` configures.
-pub(super) fn company_caller(user: CompanyUser, section: &str) -> Result<Caller, HttpProblem> {
+pub(super) fn company_caller(
+    user: CompanyUser,
+    section: &str,
+) -> Result<ProvedCaller, HttpProblem> {
     let CompanyUser { name, grant } = user;
     match grant {
-        Some(grant) => Ok(Caller::new(name, grant)),
+        Some(grant) => Ok(ProvedCaller::new(name, grant)),
         None => Err(HttpProblem::forbidden(format!(
             "user {name} is in no group that has a role: an administrator adds the user to a group of {section}.roles"
         ))),
@@ -556,14 +560,14 @@ pub(super) fn company_problem(
     }
 }
 
-fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, HttpProblem> {
+fn with_role(name: &str, grant: Option<Grant>) -> Result<ProvedCaller, HttpProblem> {
     let grant = grant.ok_or_else(|| {
         HttpProblem::forbidden(format!(
             "user {name} has no role, which the HTTP API requires: an administrator gives one with `meridian user role \
              {name} viewer`, or in the claim auth.jwt_role_claim of a token"
         ))
     })?;
-    Ok(Caller::new(name.to_owned(), grant))
+    Ok(ProvedCaller::new(name.to_owned(), grant))
 }
 
 fn log_refusal(api: &Api, client: &ApiPeer, name: Option<&str>, error: impl std::fmt::Display) {

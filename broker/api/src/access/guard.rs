@@ -13,6 +13,7 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use meridian_auth::Role;
+use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
 use meridian_gateways::listener::is_loopback_name;
 
@@ -125,19 +126,19 @@ fn credentials(request: &Request) -> Option<RequestCredentials> {
 }
 
 fn admit(permission: Permission, caller: &Caller) -> Result<(), HttpProblem> {
-    if caller.tenant.is_some() && permission.callers == Callers::Provider {
+    if caller.scope().tenant().is_some() && permission.callers == Callers::Provider {
         let detail = "users of a tenant may not make this call: ask the operator of the cluster";
         return Err(HttpProblem::forbidden(detail));
     }
     match permission.role {
-        Some(role) if caller.grant.role < role => Err(missing(role, caller)),
+        Some(role) if caller.role < role => Err(missing(role, caller)),
         _ => Ok(()),
     }
 }
 
 fn missing(role: Role, caller: &Caller) -> HttpProblem {
     let user = caller.user.as_deref().unwrap_or("the caller");
-    let own = caller.grant.role;
+    let own = caller.role;
     HttpProblem::forbidden(format!(
         "this needs the role {role}; {user} has the role {own}"
     ))
@@ -209,7 +210,7 @@ pub(crate) async fn protect(State(api): State<Arc<Api>>, request: Request, next:
             .at("Origin")
             .into_response()
     } else {
-        let answered = tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await;
+        let answered = runtime::timeout(REQUEST_TIMEOUT, next.run(request)).await;
         answered
             .unwrap_or_else(|_| HttpProblem::unavailable("the request timed out").into_response())
     };

@@ -23,7 +23,9 @@ pub(crate) struct Permission {
 pub(crate) enum Callers {
     /// Only users of no tenant.
     Provider,
-    /// Users of tenants too. The handler must keep them inside their tenant.
+    /// Users of tenants too. Reads of devices, events, fences, vehicles and records take the
+    /// caller's scope, and `clippy.toml` refuses the ways around it. Other data, such as clients,
+    /// metrics and the names of shards in errors, must be limited by `Scope::tenant`.
     All,
 }
 

@@ -35,7 +35,10 @@ impl Recording {
                 ts: wall_ms(),
                 node: node.id,
                 user: caller.user.clone(),
-                tenant: caller.tenant.as_ref().map(|tenant| tenant.name.to_string()),
+                tenant: caller
+                    .scope()
+                    .tenant()
+                    .map(|tenant| tenant.name.to_string()),
                 address: client.address.to_string(),
                 action,
                 object,

@@ -42,7 +42,7 @@ pub(crate) struct SessionClaims {
     pub(crate) expires_s: u64,
     pub(crate) holder: Holder,
     /// Fingerprint of the key that signed the holder's JSON Web Token. Sessions that a node of
-    /// release 4864ffe has begun have none.
+    /// release 0.1 has begun have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     token_key: Option<String>,
 }
@@ -116,6 +116,10 @@ impl ApiSessions {
         let name = facts::key(facts::ENDED_SESSIONS, cluster.id.0);
         let now_s = now_s();
         let mut ended: Vec<u64> = {
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the keys and ids of sessions are in no answer"
+            )]
             let numbers = cluster.meta.lock().facts().numbers(&name);
             let pairs = numbers.chunks_exact(2);
             pairs
@@ -139,6 +143,10 @@ impl ApiSessions {
         let _one_at_a_time = self.0.lock().await;
         let name = facts::key(facts::SESSION_KEYS, cluster.id.0);
         let now_s = now_s();
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the keys and ids of sessions are in no answer"
+        )]
         let mut numbers = cluster.meta.lock().facts().numbers(&name);
         // The newest key is the last one.
         let made_s = numbers.rchunks_exact(KEY_NUMBERS).next().map(|key| key[0]);
@@ -208,12 +216,14 @@ impl Unverified<'_> {
             let useful_until_s = numbers[0].saturating_add(KEY_SIGNS_S + SESSION_S);
             now_s < useful_until_s && hmac::verify(&key(numbers), &signed, &self.tag).is_ok()
         };
-        let keys = meta.facts().numbers(&name);
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the keys and ids of sessions are in no answer"
+        )]
+        let known = meta.facts();
+        let keys = known.numbers(&name);
         let mut keys = keys.chunks_exact(KEY_NUMBERS);
-        let mut ended = meta
-            .facts()
-            .below(facts::ENDED_SESSIONS)
-            .map(facts::to_numbers);
+        let mut ended = known.below(facts::ENDED_SESSIONS).map(facts::to_numbers);
         let is_this = |pair: &[u64]| pair[0] == self.session.id;
         let is_valid =
             keys.any(is_signed) && !ended.any(|pairs| pairs.chunks_exact(2).any(is_this));

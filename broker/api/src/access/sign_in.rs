@@ -186,9 +186,12 @@ pub(crate) async fn end(State(api): ApiState, caller: Caller) -> Result<StatusCo
 fn describe(caller: &Caller) -> UserRights {
     UserRights {
         user: caller.user.clone(),
-        role: caller.grant.role,
-        tenant: caller.tenant.as_ref().map(|tenant| tenant.name.to_string()),
-        regions: caller.regions().clone(),
+        role: caller.role,
+        tenant: caller
+            .scope()
+            .tenant()
+            .map(|tenant| tenant.name.to_string()),
+        regions: caller.scope().regions().clone(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_auth::{ClusterAccounts, Scope, Tenant};
 use meridian_gateways::http::HttpProblem;
 
 use super::fields;
@@ -20,8 +20,7 @@ use crate::http::request::Parameters;
 pub(crate) struct AccountAccess {
     pub(crate) api: Arc<Api>,
     pub(super) proof: CallerProof,
-    /// The tenant of the caller.
-    pub(crate) tenant: Option<Arc<Tenant>>,
+    scope: Scope,
 }
 
 impl FromRequestParts<Arc<Api>> for AccountAccess {
@@ -34,18 +33,22 @@ impl FromRequestParts<Arc<Api>> for AccountAccess {
         Ok(AccountAccess {
             api: Arc::clone(api),
             proof: CallerProof::clone(proof),
-            tenant: caller.tenant.clone(),
+            scope: caller.scope().clone(),
         })
     }
 }
 
 impl AccountAccess {
+    pub(crate) fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
     pub(crate) fn accounts(&self) -> &ClusterAccounts {
         self.api.node.broker.auth.cluster()
     }
 
     pub(super) fn tenant_name(&self) -> Option<&str> {
-        self.tenant.as_ref().map(|tenant| &*tenant.name)
+        self.scope.tenant().map(|tenant| &*tenant.name)
     }
 
     /// The tenant of this name, if the caller may know of it.
@@ -89,8 +92,7 @@ impl AccountAccess {
 
     /// The whole id of the rule or the token that the caller means.
     pub(super) fn id(&self, given: &str) -> String {
-        let tenant = self.tenant.as_ref();
-        tenant.map_or_else(|| given.to_owned(), |tenant| tenant.own_id(given))
+        self.scope.whole_id(given)
     }
 
     /// Checks the id of a new rule or token, which is in `field`. Returns it whole, with its

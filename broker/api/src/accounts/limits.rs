@@ -59,7 +59,7 @@ pub(super) fn check(plan: &AccountPlan, access: &AccountAccess) -> Result<(), Ht
     let token_count = (known.tokens().iter())
         .filter(|token| is_providers(&token.name))
         .count();
-    let reserved = access.tenant.as_ref().map_or(0, |_| RESERVED_RECORDS);
+    let reserved = access.scope().tenant().map_or(0, |_| RESERVED_RECORDS);
     for (kind, before, added, limit) in [
         ("users", known.user_count(), users, USERS_MAX - reserved),
         ("tokens", token_count, tokens, TOKENS_MAX),
@@ -74,7 +74,7 @@ pub(super) fn check(plan: &AccountPlan, access: &AccountAccess) -> Result<(), Ht
         if added == 0 || count <= limit {
             continue;
         }
-        return Err(HttpProblem::conflict(match access.tenant {
+        return Err(HttpProblem::conflict(match access.scope().tenant() {
             Some(_) => format!("the cluster has no room for more {kind}: ask its operator"),
             None => format!("there would be {count} {kind}, and the limit is {limit}: remove some"),
         }));

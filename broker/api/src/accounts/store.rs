@@ -98,7 +98,11 @@ impl AccountPlan {
     /// The records of a valid plan.
     fn into_records(self, access: &AccountAccess) -> Result<Vec<log::AccountChange>, HttpProblem> {
         let (api, known) = (&*access.api, access.accounts());
-        if (access.tenant.as_ref()).is_some_and(|tenant| !self.stays_in(tenant, known)) {
+        if access
+            .scope()
+            .tenant()
+            .is_some_and(|tenant| !self.stays_in(tenant, known))
+        {
             let detail = "only the operator of the cluster may make this change";
             return Err(HttpProblem::forbidden(detail));
         }
@@ -145,8 +149,8 @@ pub(crate) async fn change<T: Send + 'static>(
         let based_on = newest_revision(node).await?;
         // The guard has proved the caller before the body came, and by an older revision.
         let caller = access.proof.caller(api).await?;
-        let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
-        if caller.grant.role < Role::Admin || tenant != access.tenant_name() {
+        let tenant = caller.scope().tenant().map(|tenant| &*tenant.name);
+        if caller.role < Role::Admin || tenant != access.tenant_name() {
             let detail = "the caller has lost the role admin, so nothing was changed";
             return Err(HttpProblem::forbidden(detail));
         }

@@ -358,7 +358,7 @@ pub(crate) async fn remove(
         let name = access.user_name(&name);
         let user = find(&access.api.node, &name)?;
         // A certificate or a token with this name would then prove a user of the provider.
-        if access.tenant.is_some() && user.tenant.is_some() {
+        if access.scope().tenant().is_some() && user.tenant.is_some() {
             return Err(HttpProblem::forbidden(format!(
                 "only the operator of the cluster can remove the user {name}, because its name \
                  does not show its tenant: give it a new password instead"

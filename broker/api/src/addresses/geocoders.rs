@@ -10,6 +10,20 @@ const NUMBER_FIRST: [&str; 12] = [
     "au", "ca", "fr", "gb", "ie", "in", "lu", "nz", "ph", "sg", "us", "za",
 ];
 
+/// Why the server has given no address.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GeocoderError {
+    /// The HTTP client could not be created.
+    #[error("{reason}")]
+    Client { reason: String },
+    #[error(transparent)]
+    Request(#[from] ureq::Error),
+    #[error("it answers with the status {0}")]
+    Status(ureq::http::StatusCode),
+    #[error("its answer is not one of {0:?}; check addresses.url and addresses.server")]
+    OtherProgram(Geocoder),
+}
+
 /// The members of an answer that have each part of an address, the best one first.
 struct AddressMembers {
     street: &'static [&'static str],
@@ -54,7 +68,7 @@ pub(super) fn url(config: &AddressesConfig, [lon, lat]: [f64; 2]) -> String {
 }
 
 /// The address in an answer; `None` if the server knows none there.
-pub(super) fn address(geocoder: Geocoder, body: &[u8]) -> Result<Option<String>, String> {
+pub(super) fn address(geocoder: Geocoder, body: &[u8]) -> Result<Option<String>, GeocoderError> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     match geocoder {
         Geocoder::Nominatim if answer["address"].is_object() => {
@@ -65,9 +79,7 @@ pub(super) fn address(geocoder: Geocoder, body: &[u8]) -> Result<Option<String>,
         Geocoder::Photon if answer["features"].is_array() => {
             Ok(line(&answer["features"][0]["properties"], &PHOTON))
         }
-        _ => Err(format!(
-            "its answer is not one of {geocoder:?}; check addresses.url and addresses.server"
-        )),
+        _ => Err(GeocoderError::OtherProgram(geocoder)),
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::Json;
 use axum::extract::State;
+use meridian_base::runtime;
 use meridian_config::AddressesConfig;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Coordinate;
@@ -23,6 +24,7 @@ use crate::access::caller::Caller;
 use crate::devices::without_internals;
 use crate::http::request::Parameters;
 use cache::{AddressCache, AddressCell};
+use geocoders::GeocoderError;
 
 /// How long a request waits for those before it.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +56,7 @@ impl AddressLookup {
     pub fn new(config: AddressesConfig) -> Arc<Self> {
         let client = GeocoderClient {
             agent: None,
-            next_at: Instant::now(),
+            next_at: runtime::now(),
             failure: None,
         };
         Arc::new(AddressLookup {
@@ -65,14 +67,14 @@ impl AddressLookup {
     }
 
     fn cached(&self, cell: AddressCell) -> Option<Option<String>> {
-        self.cache.lock().get(cell, Instant::now())
+        self.cache.lock().get(cell, runtime::now())
     }
 
     async fn find(self: Arc<Self>, cell: AddressCell) -> Result<Option<String>, HttpProblem> {
         if let Some(known) = self.cached(cell) {
             return Ok(known);
         }
-        let turn = tokio::time::timeout(TURN_TIMEOUT, Arc::clone(&self.client).lock_owned());
+        let turn = runtime::timeout(TURN_TIMEOUT, Arc::clone(&self.client).lock_owned());
         let mut client = turn.await.map_err(|_| {
             HttpProblem::too_many("other requests wait for addresses (addresses.rate): try again")
                 .retry_after(TURN_TIMEOUT)
@@ -81,15 +83,14 @@ impl AddressLookup {
         if let Some(known) = self.cached(cell) {
             return Ok(known);
         }
-        let pause = client.next_at.saturating_duration_since(Instant::now());
+        let pause = client.next_at.saturating_duration_since(runtime::now());
         if let Some(failure) = client.failure.as_ref().filter(|_| !pause.is_zero()) {
             return Err(unavailable(failure).retry_after(pause));
         }
-        tokio::time::sleep(pause).await;
+        runtime::sleep(pause).await;
         // The thread keeps the lock, also if the caller goes away.
-        let asked = tokio::task::spawn_blocking(move || self.ask(&mut client, cell)).await;
-        let found = asked.unwrap_or_else(|error| Err(error.to_string()));
-        found.map_err(|failure| unavailable(&failure))
+        let found = runtime::blocking(move || self.ask(&mut client, cell)).await;
+        found.map_err(|error| unavailable(&error.to_string()))
     }
 
     /// Asks the server, and remembers its answer or its failure.
@@ -97,22 +98,26 @@ impl AddressLookup {
         &self,
         client: &mut GeocoderClient,
         cell: AddressCell,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, GeocoderError> {
         let found = client.request(&self.config, cell);
         match &found {
             Ok(address) => {
                 let mut cache = self.cache.lock();
-                cache.insert(cell, address.clone(), Instant::now());
+                cache.insert(cell, address.clone(), runtime::now());
             }
             Err(error) => {
-                client.next_at = client.next_at.max(Instant::now() + FAILURE_DELAY);
+                client.next_at = client.next_at.max(runtime::now() + FAILURE_DELAY);
                 if client.failure.is_none() {
                     let server = self.config.target.place();
-                    tracing::warn!(server, error, "Could not look up an address");
+                    tracing::warn!(
+                        server,
+                        error = error.to_string(),
+                        "Could not look up an address"
+                    );
                 }
             }
         }
-        client.failure = found.as_ref().err().cloned();
+        client.failure = found.as_ref().err().map(ToString::to_string);
         found
     }
 }
@@ -122,21 +127,23 @@ impl GeocoderClient {
         &mut self,
         config: &AddressesConfig,
         cell: AddressCell,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, GeocoderError> {
         let agent = match &mut self.agent {
             Some(agent) => agent,
-            none => none.insert(config.target.agent(config.timeout, 1)?),
+            none => {
+                let agent = config.target.agent(config.timeout, 1);
+                none.insert(agent.map_err(|reason| GeocoderError::Client { reason })?)
+            }
         };
-        self.next_at = Instant::now() + Duration::from_micros(1_000_000 / config.rate_per_s);
-        let answer = agent.get(geocoders::url(config, cell.centre())).call();
-        let mut answer = answer.map_err(|error| error.to_string())?;
+        self.next_at = runtime::now() + Duration::from_micros(1_000_000 / config.rate_per_s);
+        let mut answer = agent.get(geocoders::url(config, cell.centre())).call()?;
         if !answer.status().is_success() {
             let pause = retry_after(answer.headers(), SystemTime::now());
-            self.next_at = self.next_at.max(Instant::now() + pause);
-            return Err(format!("it answers with the status {}", answer.status()));
+            self.next_at = self.next_at.max(runtime::now() + pause);
+            return Err(GeocoderError::Status(answer.status()));
         }
         let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let body = body.read_to_vec().map_err(|error| error.to_string())?;
+        let body = body.read_to_vec()?;
         geocoders::address(config.geocoder, &body)
     }
 }
@@ -180,7 +187,7 @@ pub(crate) async fn get(
     let lookup = api.addresses.clone().ok_or_else(|| {
         HttpProblem::conflict("the node looks up no addresses: an administrator sets addresses.url")
     })?;
-    let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
+    let tenant = caller.scope().tenant().map(|tenant| &*tenant.name);
     let address = lookup.find(AddressCell::around(near, tenant)).await;
     let address = address.map_err(|problem| without_internals(&caller, problem))?;
     Ok(Json(AddressAnswer { address }))

@@ -1,13 +1,13 @@
 //! One connection to the LDAP server: finds a user with its groups, and tries its password.
 
 use ldap3::{
-    Ldap, LdapConnAsync, LdapConnSettings, Scope, SearchEntry, SearchOptions, SearchResult,
-    StdStream, ldap_escape,
+    Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry,
+    SearchOptions, SearchResult, StdStream, ldap_escape,
 };
 use meridian_config::{GroupSource, LdapConfig};
 use tokio::net::TcpStream;
 
-use super::{CompanyUser, is_name};
+use super::{CompanyError, CompanyUser, is_name};
 
 const MEMBER_OF: &str = "memberOf";
 /// Asks for no attribute (RFC 4511 §4.5.1.8).
@@ -25,7 +25,35 @@ pub(crate) struct DirectoryEntry {
     pub(crate) user: CompanyUser,
 }
 
-/// See the module. Errors are texts for the operator.
+/// Why the server has given no usable answer. The texts are for the operator.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DirectoryError {
+    /// Its name was not resolved, or the password of `bind_dn` was not read.
+    #[error(transparent)]
+    Setting(#[from] meridian_sinks::SinkError),
+    #[error(transparent)]
+    Connection(#[from] std::io::Error),
+    #[error(transparent)]
+    Protocol(#[from] LdapError),
+    #[error("it refuses bind_dn with its password")]
+    ServiceAccount,
+    #[error("{dn} has no attribute {attribute}: set name_attribute")]
+    NoName { dn: String, attribute: String },
+    #[error("the bind has failed: {0}")]
+    Bind(#[source] LdapResult),
+    #[error("the search in user_base has failed: {0}")]
+    UserSearch(#[source] LdapResult),
+    #[error("the search in group_base has failed: {0}")]
+    GroupSearch(#[source] LdapError),
+}
+
+impl From<DirectoryError> for CompanyError {
+    fn from(error: DirectoryError) -> Self {
+        CompanyError::Unavailable(error.to_string())
+    }
+}
+
+/// See the module.
 pub(super) struct DirectoryConnection<'a> {
     config: &'a LdapConfig,
     ldap: Ldap,
@@ -33,29 +61,31 @@ pub(super) struct DirectoryConnection<'a> {
 
 impl<'a> DirectoryConnection<'a> {
     /// Connects. The caller drives the first part, which ends when the second one is dropped.
-    pub(super) async fn open(config: &'a LdapConfig) -> Result<(LdapConnAsync, Self), String> {
-        let addresses = meridian_sinks::resolve(&config.host, config.port).await;
-        let addresses = addresses.map_err(|error| error.to_string())?;
+    pub(super) async fn open(
+        config: &'a LdapConfig,
+    ) -> Result<(LdapConnAsync, Self), DirectoryError> {
+        let addresses = meridian_sinks::resolve(&config.host, config.port).await?;
         let stream = TcpStream::connect(&addresses[..]).await;
-        let stream = stream.and_then(TcpStream::into_std);
-        let stream = stream.map_err(|error| error.to_string())?;
+        let stream = stream.and_then(TcpStream::into_std)?;
         let mut settings = LdapConnSettings::new().set_std_stream(StdStream::Tcp(stream));
         if let Some(tls) = config.tls.clone() {
             // `ldaps://` ignores StartTLS.
             settings = settings.set_config(tls).set_starttls(true);
         }
         let opened = LdapConnAsync::with_settings(settings, &config.url).await;
-        let (driver, ldap) = opened.map_err(|error| error.to_string())?;
+        let (driver, ldap) = opened?;
         Ok((driver, DirectoryConnection { config, ldap }))
     }
 
     /// Searches as the service account. Returns `None` unless exactly one entry matches.
-    pub(super) async fn find(&mut self, login: &str) -> Result<Option<DirectoryEntry>, String> {
+    pub(super) async fn find(
+        &mut self,
+        login: &str,
+    ) -> Result<Option<DirectoryEntry>, DirectoryError> {
         let config = self.config;
-        let password = config.bind_password.read();
-        let password = password.map_err(|error| error.to_string())?;
+        let password = config.bind_password.read()?;
         if !self.bind(&config.bind_dn, &password).await? {
-            return Err("it refuses bind_dn with its password".to_owned());
+            return Err(DirectoryError::ServiceAccount);
         }
         let Some(entry) = self.search_user(login).await? else {
             return Ok(None);
@@ -64,10 +94,8 @@ impl<'a> DirectoryConnection<'a> {
         let names = values(&entry, &config.name_attribute).iter();
         let name = names.filter(|name| is_name(name)).min();
         let Some(name) = name else {
-            let (dn, attribute) = (&entry.dn, &config.name_attribute);
-            return Err(format!(
-                "{dn} has no attribute {attribute}: set name_attribute"
-            ));
+            let (dn, attribute) = (entry.dn.clone(), config.name_attribute.clone());
+            return Err(DirectoryError::NoName { dn, attribute });
         };
         let groups = match &config.groups {
             GroupSource::MemberOf => values(&entry, MEMBER_OF).to_vec(),
@@ -85,17 +113,17 @@ impl<'a> DirectoryConnection<'a> {
     }
 
     /// Whether `password` is that of the entry `dn`.
-    pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, String> {
+    pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, DirectoryError> {
         // Servers accept such a bind as an anonymous one (RFC 4513 §5.1.2). Some end a password at
         // its first zero.
         if dn.is_empty() || password.is_empty() || password.contains('\0') {
             return Ok(false);
         }
         let result = self.ldap.simple_bind(dn, password).await;
-        match result.map_err(|error| error.to_string())? {
+        match result? {
             result if result.rc == 0 => Ok(true),
             result if BIND_REFUSALS.contains(&result.rc) => Ok(false),
-            result => Err(format!("the bind has failed: {result}")),
+            result => Err(DirectoryError::Bind(result)),
         }
     }
 
@@ -105,28 +133,31 @@ impl<'a> DirectoryConnection<'a> {
         }
     }
 
-    async fn search_user(&mut self, login: &str) -> Result<Option<SearchEntry>, String> {
+    async fn search_user(&mut self, login: &str) -> Result<Option<SearchEntry>, DirectoryError> {
         let config = self.config;
         let filter = fill(&config.user_filter, login, "");
         let attributes = vec![config.name_attribute.clone(), MEMBER_OF.to_owned()];
         let two_at_most = SearchOptions::new().sizelimit(2);
         let ldap = self.ldap.with_search_options(two_at_most);
         let found = ldap.search(&config.user_base, Scope::Subtree, &filter, attributes);
-        let SearchResult(mut entries, result) = found.await.map_err(|error| error.to_string())?;
+        let SearchResult(mut entries, result) = found.await?;
         match result.rc {
             0 if entries.len() == 1 => Ok(entries.pop().map(SearchEntry::construct)),
             0 | SIZE_LIMIT_EXCEEDED => Ok(None),
-            _ => Err(format!("the search in user_base has failed: {result}")),
+            _ => Err(DirectoryError::UserSearch(result)),
         }
     }
 
-    async fn search_groups(&mut self, base: &str, filter: &str) -> Result<Vec<String>, String> {
+    async fn search_groups(
+        &mut self,
+        base: &str,
+        filter: &str,
+    ) -> Result<Vec<String>, DirectoryError> {
         let found = self
             .ldap
             .search(base, Scope::Subtree, filter, vec![NO_ATTRIBUTES.to_owned()]);
         let found = found.await.and_then(SearchResult::success);
-        let (entries, _) =
-            found.map_err(|error| format!("the search in group_base has failed: {error}"))?;
+        let (entries, _) = found.map_err(DirectoryError::GroupSearch)?;
         let entries = entries.into_iter().map(SearchEntry::construct);
         Ok(entries.map(|entry| entry.dn).collect())
     }

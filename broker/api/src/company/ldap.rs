@@ -5,10 +5,10 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use meridian_auth::peer::AddressGroup;
 use meridian_base::problems::Problems;
+use meridian_base::runtime;
 use meridian_config::LdapConfig;
 use parking_lot::Mutex;
 use ring::hmac;
@@ -108,7 +108,7 @@ impl LdapSignIn {
         let timeout = state.config.timeout;
         let asked = tokio::spawn(async move {
             let in_turn = Box::pin(state.ask_in_turn(&login, attempt));
-            tokio::time::timeout(timeout, in_turn).await
+            runtime::timeout(timeout, in_turn).await
         });
         let reason = match asked.await {
             Ok(Ok(Err(CompanyError::Unavailable(reason)))) => reason,
@@ -127,7 +127,7 @@ impl LdapState {
     /// A wrong password removes the right one from memory, where guesses would not be counted.
     fn proved_before(&self, login: &str, password: &str) -> Option<DirectoryEntry> {
         let mut passwords = self.passwords.lock();
-        let ((tag, entry), _) = passwords.get(login, Instant::now())?;
+        let ((tag, entry), _) = passwords.get(login, runtime::now())?;
         if hmac::verify(&self.password_key, password.as_bytes(), tag.as_ref()).is_ok() {
             return Some(entry.clone());
         }
@@ -137,7 +137,7 @@ impl LdapState {
 
     fn found_before(&self, login: &str) -> Option<Result<DirectoryEntry, CompanyError>> {
         let entries = self.entries.lock();
-        let (entry, _) = entries.get(login, Instant::now())?;
+        let (entry, _) = entries.get(login, runtime::now())?;
         Some(entry.clone().ok_or_else(unknown_user))
     }
 
@@ -157,11 +157,11 @@ impl LdapState {
             return known;
         }
         if let Some((_, address)) = &attempt {
-            self.wrong_by_address.check(address, Instant::now())?;
-            self.wrong_by_name.check(&name, Instant::now())?;
+            self.wrong_by_address.check(address, runtime::now())?;
+            self.wrong_by_name.check(&name, runtime::now())?;
         }
         let opened = DirectoryConnection::open(&self.config).await;
-        let (driver, mut connection) = opened.map_err(CompanyError::Unavailable)?;
+        let (driver, mut connection) = opened?;
         let password = attempt.as_ref().map(|(password, _)| password.as_str());
         let exchange = async move {
             let answer = self.exchange(&mut connection, login, password).await;
@@ -171,8 +171,8 @@ impl LdapState {
         // An error of the connection also fails the exchange, unless that is complete.
         let (_closed, answer) = tokio::join!(driver.drive(), exchange);
         if let (Err(CompanyError::Refused(_)), Some((_, address))) = (&answer, &attempt) {
-            self.wrong_by_address.add(*address, Instant::now());
-            self.wrong_by_name.add(name, Instant::now());
+            self.wrong_by_address.add(*address, runtime::now());
+            self.wrong_by_name.add(name, runtime::now());
         }
         answer
     }
@@ -183,15 +183,14 @@ impl LdapState {
         login: &str,
         password: Option<&str>,
     ) -> Result<DirectoryEntry, CompanyError> {
-        let now = Instant::now();
-        let found = connection.find(login).await;
-        let found = found.map_err(CompanyError::Unavailable)?;
+        let now = runtime::now();
+        let found = connection.find(login).await?;
         self.problems.resolve(PROBLEM, "");
         if let Some(password) = password {
             let entry = found.clone().ok_or_else(unknown_user)?;
             self.wrong_by_entry.check(&entry.dn, now)?;
             let is_right = connection.bind(&entry.dn, password).await;
-            if !is_right.map_err(CompanyError::Unavailable)? {
+            if !is_right? {
                 self.wrong_by_entry.add(entry.dn, now);
                 return Err(CompanyError::refused("the directory refuses the password"));
             }

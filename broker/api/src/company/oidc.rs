@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_auth::{IdToken, IdTokenError, IdTokenKeys, claim_texts};
 use meridian_base::problems::Problems;
+use meridian_base::runtime;
 use meridian_base::secret::same;
 use meridian_config::OidcConfig;
 use meridian_node::node::Node;
@@ -129,7 +130,7 @@ impl OidcSignIn {
             provider.redeem(&config, &form)
         };
         let tokens = self.request(redeem).await?;
-        let until = Instant::now() + WAIT_TIMEOUT;
+        let until = runtime::now() + WAIT_TIMEOUT;
         let IdToken { mut claims, key } = self.keys.verify(&tokens.id_token, until).await?;
         let config = &self.config;
         check_recipient(&claims, &config.client_id, &nonce)?;
@@ -156,14 +157,14 @@ impl OidcSignIn {
 
     /// Requires that the provider still has the key of a session.
     pub(crate) async fn require_key(&self, fingerprint: &str) -> Result<(), CompanyError> {
-        let until = Instant::now() + WAIT_TIMEOUT;
+        let until = runtime::now() + WAIT_TIMEOUT;
         Ok(self.keys.require(fingerprint, until).await?)
     }
 
     async fn endpoints(&self) -> Discovered {
         let mut last = self.endpoints.lock().await;
         if let Some((discovered, until)) = &*last
-            && Instant::now() < *until
+            && runtime::now() < *until
         {
             return discovered.clone();
         }
@@ -174,7 +175,7 @@ impl OidcSignIn {
             true => DESCRIPTION_LIFETIME,
             false => RETRY_DELAY,
         };
-        *last = Some((discovered.clone(), Instant::now() + lifetime));
+        *last = Some((discovered.clone(), runtime::now() + lifetime));
         discovered
     }
 
@@ -184,7 +185,7 @@ impl OidcSignIn {
         request: impl FnOnce() -> Result<T, CompanyError> + Send + 'static,
     ) -> Result<T, CompanyError> {
         let turn = Arc::clone(&self.turns).acquire_owned();
-        let Ok(Ok(turn)) = tokio::time::timeout(WAIT_TIMEOUT, turn).await else {
+        let Ok(Ok(turn)) = runtime::timeout(WAIT_TIMEOUT, turn).await else {
             let reason = "too many sign-ins wait for the identity provider";
             return Err(CompanyError::Unavailable(reason.to_owned()));
         };

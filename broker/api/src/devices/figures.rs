@@ -4,11 +4,12 @@ use axum::Json;
 use axum::extract::State;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _};
+use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
 use meridian_proto::v1;
+use meridian_queries::history::figures::FiguresSearch;
 use meridian_queries::history::stored;
-use meridian_shard::history::{HOUR_MS, HistoryReader};
-use meridian_shard::log;
+use meridian_shard::history::HOUR_MS;
 use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
@@ -138,29 +139,21 @@ pub(crate) async fn list(
     let first_ms: i64 = first_ms.map_err(|_| wrong_cursor())?;
     let mut filter = FiguresFilter::read(&parameters)?;
     filter.since = filter.since.max(first_ms);
-    filter.fence = (filter.fence).map(|id| fences::whole_id(&api.node, caller.regions(), &id));
-    let region = filter.region.as_deref();
-    let keys = match &filter.device {
-        Some(device) => Some(stored::keys_of(&api.node, caller.regions(), device, region).await?),
-        None => None,
+    filter.fence = (filter.fence).map(|id| fences::whole_id(&api.node, caller.scope(), &id));
+    let search = FiguresSearch {
+        device: filter.device.clone(),
+        fence: filter.fence.clone(),
+        region: filter.region.clone(),
+        since_ms: filter.since,
+        until_ms: filter.until,
     };
-    let regions = caller.regions().clone();
-    let find = move |history: &HistoryReader<'_>| {
-        let mut periods = filter.periods(history, keys);
-        periods.retain(|figures| {
-            regions.has(&figures.region)
-                && filter
-                    .region
-                    .as_ref()
-                    .is_none_or(|region| *region == figures.region)
-                && figures.ends_ms > filter.since
-                // A day may begin inside a period, which then counts for the day before.
-                && figures.starts_ms >= first_ms
-        });
-        periods.sort_by_key(|figures| figures.starts_ms);
+    let mut periods = search.read(&api.node, caller.scope()).await?;
+    let add_up = move || {
+        // A day may begin inside a period, which then counts for the day before.
+        periods.retain(|figures| figures.starts_ms >= first_ms);
         filter.sums(&periods)
     };
-    let mut sums = stored::read(&api.node, find).await?;
+    let mut sums = runtime::blocking(add_up).await;
     let cursor = sums.get(limit).map(|next| next.starts.to_string());
     sums.truncate(limit);
     let mut page = Paged::new(sums, cursor);
@@ -202,34 +195,6 @@ impl FiguresFilter {
             by,
             zone,
         })
-    }
-
-    /// The stored figures of the devices with these keys, or else of the fence.
-    fn periods(&self, history: &HistoryReader<'_>, keys: Option<Vec<String>>) -> Vec<v1::Figures> {
-        let (times, mut periods) = (self.since.saturating_sub(HOUR_MS)..self.until, Vec::new());
-        let Some(keys) = keys else {
-            history.fence_periods(
-                self.fence.as_deref().unwrap_or_default(),
-                &times,
-                &mut |figures| {
-                    periods.push(figures);
-                    true
-                },
-            );
-            return periods;
-        };
-        for key in keys {
-            history.device_periods(&key, &times, &mut |figures, stays| {
-                let Some(fence) = &self.fence else {
-                    periods.push(figures);
-                    return true;
-                };
-                let stay = stays.into_iter().find(|stay| stay.fence == *fence);
-                periods.extend(stay.map(|stay| with_stay(figures, &stay)));
-                true
-            });
-        }
-        periods
     }
 
     /// Adds up periods that are sorted by their beginnings.
@@ -285,19 +250,6 @@ impl FiguresFilter {
             )
         };
         midnight_ms(first).zip(midnight_ms(first.checked_add(length).ok()?))
-    }
-}
-
-/// The figures of a device's stay in one fence.
-fn with_stay(figures: v1::Figures, stay: &log::Stay) -> v1::Figures {
-    v1::Figures {
-        region: stay.region.clone(),
-        distance_m: None,
-        entries: Some(stay.entries),
-        exits: Some(stay.exits),
-        stay_s: Some((stay.stay_ms + 500) / 1000),
-        devices: Some(stay.devices),
-        ..figures
     }
 }
 

@@ -17,7 +17,6 @@ use meridian_geo_engine::DeviceView;
 use meridian_node::node::Node;
 use meridian_queries::device_list::DeviceSelection;
 use meridian_queries::device_states::view;
-use meridian_queries::forget_feeds;
 use meridian_queries::forget_search::{DEVICES_MAX, Forgotten};
 use meridian_queries::located::moving_region;
 use meridian_queries::questions::QueryFailure;
@@ -33,8 +32,6 @@ use crate::{Api, ApiState};
 
 /// Events, or rows of the history, that one command erases.
 const EVENTS_MAX: usize = 10_000;
-/// Messages in queues that one command looks at, approximately.
-const QUEUED_MAX: usize = 20_000;
 /// The topics below `$protobuf/`. Only queues have such messages.
 const REPORTS_IN_PROTOBUF: [&str; 4] = [
     "$protobuf/geo/{region}/{device}/position",
@@ -63,6 +60,10 @@ fn with_topics(node: &Node, keys: HashSet<String>) -> Forgotten {
         let reports = REPORTS_IN_PROTOBUF.map(|report| report.replace("$protobuf/", ""));
         inputs.extend(reports.into_iter().chain(feeds));
     }
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the scope of the caller has yielded the keys"
+    )]
     Forgotten::new(node, keys, inputs)
 }
 
@@ -76,7 +77,7 @@ async fn delete_states(
     for shard in node.shards.iter() {
         let mut next = 0;
         loop {
-            let devices = forgotten.next_states((node, shard), only_moved, &mut next);
+            let devices = forgotten.next_states(node, shard, only_moved, &mut next);
             let devices = devices.await.map_err(unfinished)?;
             if devices.is_empty() {
                 break;
@@ -87,13 +88,6 @@ async fn delete_states(
         }
     }
     Ok(())
-}
-
-/// Searches the queues of the sessions after client id `after`. Each node has all shards that have
-/// sessions.
-fn search_queues(forgotten: &Forgotten, shard: &Shard, after: &str) -> Option<QueueSearch> {
-    let state = shard.replica()?;
-    state.search_queues(after, QUEUED_MAX, |message| forgotten.device_of(message))
 }
 
 fn unfinished(failure: QueryFailure) -> HttpProblem {
@@ -128,11 +122,11 @@ pub(crate) async fn forget(
     parameters: Parameters,
 ) -> Result<Json<DeletedDevices>, HttpProblem> {
     // Only an admin forgets devices, and sees all regions of the cluster or of its tenant.
-    let key = key(&api, caller.regions(), &device, &parameters).await?;
+    let key = key(&api, caller.scope(), &device, &parameters).await?;
     let accounts = api.node.broker.auth.cluster();
-    if caller.tenant.is_none()
+    if caller.scope().tenant().is_none()
         && parameters.get("region").is_none()
-        && let Some(view) = view(&api.node, &key).await?
+        && let Some(view) = view(&api.node, caller.scope(), &key).await?
         && accounts.tenant_of_region(&view.region).is_some()
     {
         // The request may repeat one for the provider's device of this name.
@@ -198,7 +192,7 @@ pub(crate) async fn forget_silent(
             keys.insert(key);
         }
     };
-    let own = DeviceSelection::of_regions(caller.regions());
+    let own = DeviceSelection::all(caller.scope());
     own.for_each(&api.node, add_if_silent).await?;
     if keys.is_empty() {
         return Ok(Json(DeletedDevices {
@@ -226,7 +220,7 @@ async fn has_data(api: &Api, forgotten: &Forgotten) -> Result<bool, HttpProblem>
     let node = &*api.node;
     for shard in node.shards.iter() {
         let mut next = 0;
-        let known = forgotten.next_states((node, shard), false, &mut next);
+        let known = forgotten.next_states(node, shard, false, &mut next);
         if !known.await?.is_empty() {
             return Ok(true);
         }
@@ -239,7 +233,7 @@ async fn has_data(api: &Api, forgotten: &Forgotten) -> Result<bool, HttpProblem>
             return Ok(true);
         }
         let mut after = String::new();
-        while let Some(search) = search_queues(forgotten, shard, &after) {
+        while let Some(search) = forgotten.search_queues(shard, &after) {
             if !search.devices.is_empty() {
                 return Ok(true);
             }
@@ -270,7 +264,12 @@ async fn erase_in_meta_group(node: &Node, forgotten: &Forgotten) -> Result<bool,
 }
 
 async fn forget_all(api: &Api, forgotten: &Forgotten) -> Result<Json<DeletedDevices>, HttpProblem> {
-    if let Some(region) = moving_region(&api.node) {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "`without_internals` hides the name from a tenant"
+    )]
+    let moving = moving_region(&api.node);
+    if let Some(region) = moving {
         return Err(HttpProblem::unavailable(format!(
             "the data of region {region} are moving to its own shard, so nothing was deleted: try again when \
              `meridian region list` shows the region as settled"
@@ -282,7 +281,7 @@ async fn forget_all(api: &Api, forgotten: &Forgotten) -> Result<Json<DeletedDevi
     links::stored::remove_of_devices(&api.node, &forgotten.keys).await?;
     erase_in_meta_group(&api.node, forgotten).await?;
     delete_states(&api.node, forgotten, false).await?;
-    let cleared = forget_feeds::clear_retained(&api.node, &forgotten.sorted).await;
+    let cleared = forgotten.clear_feeds(&api.node).await;
     cleared.map_err(|error| {
         HttpProblem::unavailable(format!(
             "a retained message was not deleted: {error}; repeat the request to delete the remaining data"
@@ -355,7 +354,7 @@ async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result<(), HttpPr
     };
     propose(shard, log::command::Body::EraseQueued(refuse)).await?;
     let mut after = String::new();
-    while let Some(QueueSearch { upto, devices }) = search_queues(forgotten, shard, &after) {
+    while let Some(QueueSearch { upto, devices }) = forgotten.search_queues(shard, &after) {
         let devices: Vec<String> = devices.into_iter().collect();
         for devices in devices.chunks(DEVICES_MAX) {
             let erase = log::EraseQueued {

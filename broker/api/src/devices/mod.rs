@@ -2,33 +2,29 @@
 
 pub(crate) mod figures;
 pub(crate) mod forget;
-mod past_positions;
 pub(crate) mod position_stream;
 pub(crate) mod positions;
 pub(crate) mod trips;
-
-use std::time::Duration;
 
 use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::geo::ExplainedFix;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
-use meridian_proto::cluster::v1::{DeviceConditions, reply, request};
 use meridian_proto::v1::EnrichedPosition;
 use meridian_queries::device_keys::{DeviceKeyError, KeySearch};
-use meridian_queries::device_list::{DeviceSelection, motion};
+use meridian_queries::device_list::{DeviceCriteria, DeviceSelection, motion};
 use meridian_queries::device_states::{DeviceStates, view};
+use meridian_queries::explanation::last_fixes;
 use meridian_queries::history::StoredEvents;
 use meridian_queries::history::stored::keys_of;
-use meridian_queries::questions::caller_regions;
 use meridian_shard::log;
 use serde::Serialize;
 use serde_json::Value;
@@ -45,10 +41,6 @@ use crate::{Api, ApiState, fences, history};
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
-/// Fixes in one explanation.
-const EXPLAINED_MAX: usize = 50;
-/// Time limit for the answer of one node.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 const PRESENCES: [&str; 3] = ["online", "offline", "inactive"];
 const MOTIONS: [&str; 2] = ["moving", "parked"];
@@ -136,11 +128,11 @@ pub(crate) struct TrackFilter {
     until: Option<String>,
 }
 
-/// Reads the parameters of [`DeviceFilter`]. `regions`: those that the caller sees.
+/// Reads the parameters of [`DeviceFilter`].
 pub(crate) fn selection(
     node: &Node,
     parameters: &Parameters,
-    regions: &VisibleRegions,
+    scope: &Scope,
 ) -> Result<DeviceSelection, HttpProblem> {
     let given = |name| parameters.get(name).map(str::to_owned);
     let states = [&PRESENCES[..], &MOTIONS].concat();
@@ -150,14 +142,14 @@ pub(crate) fn selection(
             format!("must be one of {}", states.join(", ")),
         ));
     }
-    Ok(DeviceSelection(DeviceConditions {
-        regions: caller_regions(regions),
+    let criteria = DeviceCriteria {
         text: given("q").unwrap_or_default().to_lowercase(),
         group: given("group"),
         region: given("region"),
-        fence: (parameters.get("fence")).map(|id| fences::whole_id(node, regions, id)),
+        fence: (parameters.get("fence")).map(|id| fences::whole_id(node, scope, id)),
         state: given("state"),
-    }))
+    };
+    Ok(DeviceSelection::new(scope, criteria))
 }
 
 /// Devices, by id.
@@ -173,17 +165,17 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<DevicePage>, HttpProblem> {
-    find(&api, caller.regions(), &parameters).await.map(Json)
+    find(&api, caller.scope(), &parameters).await.map(Json)
 }
 
-/// The answer of [`list`] for a caller with these regions.
+/// The answer of [`list`] for a scope.
 pub(crate) async fn find(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: &Scope,
     parameters: &Parameters,
 ) -> Result<DevicePage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
-    let filter = selection(&api.node, parameters, regions)?;
+    let filter = selection(&api.node, parameters, scope)?;
     let after = parameters.get("cursor").unwrap_or_default();
     page(api, &filter, after, limit).await
 }
@@ -222,20 +214,19 @@ pub(crate) async fn get(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<DeviceAnswer>, HttpProblem> {
-    let found = find_one(&api, caller.regions(), &device, &parameters);
+    let found = find_one(&api, caller.scope(), &device, &parameters);
     found.await.map(Json)
 }
 
-/// The answer of [`get`] for a caller with these regions.
+/// The answer of [`get`] for a scope.
 pub(crate) async fn find_one(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: &Scope,
     device: &str,
     parameters: &Parameters,
 ) -> Result<DeviceAnswer, HttpProblem> {
-    let key = key(api, regions, device, parameters).await?;
-    let view = view(&api.node, &key).await?;
-    let view = view.filter(|view| regions.has(&view.region));
+    let key = key(api, scope, device, parameters).await?;
+    let view = view(&api.node, scope, &key).await?;
     let view = view.ok_or_else(|| unknown(device))?;
     Ok(shown(api, &key, &view, wall_ms()))
 }
@@ -256,38 +247,9 @@ pub(crate) async fn explain(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<Paged<Value>>, HttpProblem> {
-    let key = key(&api, caller.regions(), &device, &parameters).await?;
-    let region = view(&api.node, &key).await?.map(|view| view.region);
-    // The region of a device without an accepted fix is not known.
-    if caller.regions().names().is_some()
-        && !(region.as_ref()).is_some_and(|region| caller.regions().has(region))
-    {
-        return Err(unknown(&device));
-    }
-    let mut fixes = api.node.broker.dispatch.fix_history.explain(&key);
-    let others = api.node.broker.dispatch.peers.others();
-    let asked = others.iter().map(|node| {
-        let request = request::Body::Explain(key.clone());
-        api.node
-            .broker
-            .dispatch
-            .peers
-            .ask(*node, request, ANSWER_TIMEOUT)
-    });
-    for answer in futures::future::join_all(asked).await {
-        // An unreachable node, or one of an earlier release, contributes nothing.
-        if let Ok(reply::Body::Explanation(text)) = answer
-            && let Ok(Value::Array(theirs)) = serde_json::from_slice(&text)
-        {
-            fixes.extend(theirs);
-        }
-    }
-    fixes.sort_by_key(|fix| fix["heard"].as_i64());
-    let surplus = fixes.len().saturating_sub(EXPLAINED_MAX);
-    fixes.drain(..surplus);
-    if fixes.is_empty() && region.is_none() {
-        return Err(unknown(&device));
-    }
+    let key = key(&api, caller.scope(), &device, &parameters).await?;
+    let fixes = last_fixes(&api.node, caller.scope(), &key).await?;
+    let fixes = fixes.ok_or_else(|| unknown(&device))?;
     Ok(Json(Paged::new(fixes, None)))
 }
 
@@ -303,28 +265,25 @@ pub(crate) async fn track(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Response, HttpProblem> {
-    let page = track_of(&api, caller.regions(), device, &parameters, position_text).await?;
+    let page = track_of(&api, caller.scope(), device, &parameters, position_text).await?;
     Ok(page_of_texts(&page))
 }
 
-/// The answer of [`track`] for a caller with these regions. `show` makes a result of each position.
+/// The answer of [`track`] for a scope. `show` makes a result of each position.
 pub(crate) async fn track_of<T: Send + 'static>(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: &Scope,
     device: String,
     parameters: &Parameters,
     show: fn(&EnrichedPosition) -> Option<T>,
 ) -> Result<Paged<T>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
-    let regions = regions.clone();
-    let seen = regions.clone();
-    let keys = keys_of(&api.node, &regions, &device, region.as_deref()).await?;
+    let keys = keys_of(&api.node, scope, &device, region.as_deref()).await?;
     let rows = StoredEvents::Tracks(keys);
     let pick = move |event: &log::Event| match &event.body {
         Some(log::event::Body::Position(position))
             if position.device == device
-                && regions.has(&position.region)
                 && region
                     .as_ref()
                     .is_none_or(|region| *region == position.region) =>
@@ -333,28 +292,28 @@ pub(crate) async fn track_of<T: Send + 'static>(
         }
         _ => None,
     };
-    history::page(api, parameters, &seen, rows, limit, pick).await
+    history::page(api, parameters, scope, rows, limit, pick).await
 }
 
-/// The key of the device that a request names. `seen`: the regions that the caller sees. In a
-/// cluster with tenants, it is a key that a device of these regions can have.
+/// The key of the device that a request names. In a cluster with tenants, it is a key that a
+/// device of `scope` can have.
 pub(crate) async fn key(
     api: &Api,
-    seen: &VisibleRegions,
+    scope: &Scope,
     device: &str,
     parameters: &Parameters,
 ) -> Result<String, HttpProblem> {
-    let search = KeySearch::new(&api.node, seen, parameters.get("region")).await?;
+    let search = KeySearch::new(&api.node, scope, parameters.get("region")).await?;
     if let Some(key) = search.by_name_alone(device) {
         return Ok(key?);
     }
-    let states = DeviceStates::read(&api.node, &search.possible(device)).await?;
+    let states = DeviceStates::read(&api.node, scope, &search.possible(device)).await?;
     Ok(search.key(device, &states)?)
 }
 
 /// Replaces the reason of a 503 for a tenant, because it may name a shard or a region of another.
 pub(crate) fn without_internals(caller: &Caller, problem: HttpProblem) -> HttpProblem {
-    if caller.tenant.is_none() || problem.status() != StatusCode::SERVICE_UNAVAILABLE {
+    if caller.scope().tenant().is_none() || problem.status() != StatusCode::SERVICE_UNAVAILABLE {
         return problem;
     }
     HttpProblem::unavailable("the cluster cannot complete the request now: repeat it later")
@@ -377,7 +336,7 @@ pub(crate) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> D
     let whole = tenant.map(|tenant| tenant.own_id(device_name(key)));
     let counted_as = whole.as_deref().unwrap_or(device_name(key));
     let throttled = rates.ready(counted_as, runtime::now()).is_some();
-    let vehicle = api.node.vehicles().of(&device.region, device_name(key));
+    let vehicle = meridian_fleet::vehicles::read::of_device(&api.node, key, device);
     DeviceAnswer {
         device: device_name(key).to_owned(),
         region: device.region.clone(),

@@ -14,8 +14,9 @@ use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_base::descriptors;
+use meridian_base::runtime;
 use meridian_core::areas::{
     AreaFilter, AreaProgress, AreaSubscription, Start, SubscribedArea, all_positions,
     position_topics, too_many_devices,
@@ -84,7 +85,7 @@ pub(crate) async fn follow(
     headers: HeaderMap,
     parameters: Parameters,
 ) -> Result<Response, HttpProblem> {
-    let place = place(&api, caller.regions(), &parameters)?;
+    let place = place(&api, caller.scope(), &parameters)?;
     let topics = match parameters.get("filter") {
         None => all_positions(),
         Some(filter) => position_topics(filter)
@@ -100,7 +101,7 @@ pub(crate) async fn follow(
         return Err(HttpProblem::unavailable(detail).retry_after(HEARTBEAT_INTERVAL));
     };
     // An id has the offsets of all shards, which count the events of other tenants.
-    let has_ids = caller.tenant.is_none();
+    let has_ids = caller.scope().tenant().is_none();
     let seen = headers.get("last-event-id").filter(|_| has_ids);
     // With an unknown id, the client gets all devices.
     let seen: Option<AreaProgress> = seen.and_then(|id| id.to_str().ok()?.parse().ok());
@@ -114,11 +115,16 @@ pub(crate) async fn follow(
     let filter = AreaFilter {
         place,
         topics,
-        regions: caller.regions().clone(),
+        regions: caller.scope().regions().clone(),
         member: None,
     };
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the filter has the regions of the scope"
+    )]
+    let subscription = areas.subscribe(filter, start, Arc::default(), wake);
     let stream = PositionStream {
-        subscription: areas.subscribe(filter, start, Arc::default(), wake),
+        subscription,
         news,
         closed: areas.closed(),
         has_ids,
@@ -131,7 +137,7 @@ pub(crate) async fn follow(
         let part = stream.next_part().await?;
         Some((Ok::<_, Infallible>(part), stream))
     });
-    let parts = parts.take_until(proof.lapsed(api, caller.grant));
+    let parts = parts.take_until(proof.lapsed(api, caller));
     Ok(response(Body::from_stream(parts)))
 }
 
@@ -141,18 +147,14 @@ fn response(events: Body) -> Response {
     ([(header::CONTENT_TYPE, EVENT_STREAM)], unbuffered, events).into_response()
 }
 
-fn place(
-    api: &Api,
-    regions: &VisibleRegions,
-    parameters: &Parameters,
-) -> Result<SubscribedArea, HttpProblem> {
+fn place(api: &Api, scope: &Scope, parameters: &Parameters) -> Result<SubscribedArea, HttpProblem> {
     let sides = parameters.numbers::<4>("bbox")?;
     let circle = parameters.numbers::<3>("circle")?;
     let (name, place) = match (sides, circle, parameters.get("fence")) {
         (Some(sides), None, None) => ("bbox", SubscribedArea::bounded(sides)),
         (None, Some(circle), None) => ("circle", SubscribedArea::circle(circle)),
         (None, None, Some(id)) => {
-            let id = fences::whole_id(&api.node, regions, id);
+            let id = fences::whole_id(&api.node, scope, id);
             ("fence", Ok(SubscribedArea::Fence(id.into())))
         }
         (None, None, None) => {
@@ -165,7 +167,7 @@ fn place(
         }
     };
     if let Ok(SubscribedArea::Fence(id)) = &place {
-        fences::check_parameter(api, regions, id)?;
+        fences::in_parameter(&api.node, scope, id)?;
     }
     place.map_err(|error| HttpProblem::invalid(name, error.to_string()))
 }
@@ -204,7 +206,7 @@ impl PositionStream {
             }
             let is_quiet = tokio::select! {
                 () = self.news.notified() => false,
-                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => true,
+                () = runtime::sleep(HEARTBEAT_INTERVAL) => true,
                 _ = self.closed.wait_for(|is_closed| *is_closed) => return None,
             };
             if is_quiet {

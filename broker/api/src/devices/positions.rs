@@ -5,19 +5,19 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse as _, Response};
-use meridian_auth::VisibleRegions;
-use meridian_core::shards::Shard;
+use meridian_auth::Scope;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Area, Circle, Coordinate, Located, device_name};
-use meridian_proto::cluster::v1::{self, area_positions_query as by_area};
-use meridian_queries::device_states::{ask_for_devices, located_of};
-use meridian_queries::located::{self, by_distance, nearest, sort_by_distance};
+use meridian_queries::history::past_positions::{self, PastArea};
+use meridian_queries::last_position::{SourcedPosition, cached, linearizable};
+use meridian_queries::located::{
+    self, AreaPart, NearestSearch, by_distance, nearest, sort_by_distance,
+};
 use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
-use super::past_positions::{self, PastArea};
-use super::without_internals;
+use super::{unknown, without_internals};
 use crate::access::caller::Caller;
 use crate::history::schemas::FixAnswer;
 use crate::http::answer::{Paged, one_of};
@@ -27,10 +27,6 @@ use crate::{Api, ApiState, fences};
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
-/// How often the shards are asked for a device that is just moving between shards, and the pause
-/// between the attempts.
-const READS_MAX: u32 = 100;
-const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(20);
 /// Half the earth's circumference and a little more, metres: everything is within it.
 const RADIUS_MAX_M: f64 = 20_100_000.0;
 const APPLIED_INDEX_HEADER: &str = "meridian-applied-index";
@@ -111,7 +107,7 @@ pub(crate) async fn get(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Response, HttpProblem> {
-    let device = crate::devices::key(&api, caller.regions(), &device, &parameters).await?;
+    let device = crate::devices::key(&api, caller.scope(), &device, &parameters).await?;
     let read = PositionRead {
         consistency: parameters.get("consistency"),
         at: parameters.get("at"),
@@ -124,8 +120,8 @@ pub(crate) async fn get(
             ));
         }
         let at_ms = parameters.time("at", 0)?;
-        let found = past_positions::of_device(&api.node, device.clone(), at_ms).await?;
-        let found = found.filter(|located| caller.regions().has(&located.region));
+        let found =
+            past_positions::of_device(&api.node, caller.scope(), device.clone(), at_ms).await?;
         let found = found.ok_or_else(|| {
             let name = device_name(&device);
             HttpProblem::not_found(format!(
@@ -134,109 +130,43 @@ pub(crate) async fn get(
         })?;
         return Ok(Json(position(&found)).into_response());
     }
-    let answer = match read.consistency {
-        None | Some("cache") => cached(&api, &device, caller.regions()).await,
-        Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
-        Some(_) => Err(HttpProblem::invalid(
-            "consistency",
-            "must be cache or linearizable",
-        )),
-    };
-    let mut answer = answer.map_err(|problem| without_internals(&caller, problem))?;
-    if caller.tenant.is_some() {
-        // Tenants share shards, so the index counts the messages of others.
-        for name in [APPLIED_INDEX_HEADER, SHARD_HEADER] {
-            answer.headers_mut().remove(name);
+    let (node, scope) = (&*api.node, caller.scope());
+    let (consistency, found): (_, Result<_, HttpProblem>) = match read.consistency {
+        None | Some("cache") => {
+            let found = cached(node, scope, &device).await;
+            ("cache", found.map_err(Into::into))
         }
-    }
-    Ok(answer)
-}
-
-async fn cached(
-    api: &Api,
-    device: &str,
-    regions: &VisibleRegions,
-) -> Result<Response, HttpProblem> {
-    let query = v1::DevicesByKeyQuery {
-        keys: vec![device.to_owned()],
-        with_progress: true,
-    };
-    let mut found = Vec::new();
-    for (shard, mut read) in ask_for_devices(&api.node, &query).await? {
-        let position = read.devices.pop().and_then(|entry| entry.position);
-        found.extend(position.and_then(located_of).map(|one| (shard, one, read)));
-    }
-    // A device that changed its region is known to both shards; the newer fix is the last one.
-    let newest = found.iter().max_by_key(|(_, located, _)| located.fix.ts_ms);
-    let newest = newest.filter(|(_, located, _)| regions.has(&located.region));
-    let (shard, located, read) = newest.ok_or_else(|| unknown(device))?;
-    let mut response = answer("cache", shard, located, read.applied_index);
-    if let Some(silence_ms) = read.leader_heard_ms {
-        let headers = response.headers_mut();
-        headers.insert("meridian-leader-heard-ms", HeaderValue::from(silence_ms));
-    }
-    Ok(response)
-}
-
-async fn linearizable(
-    api: &Api,
-    device: &str,
-    regions: &VisibleRegions,
-) -> Result<Response, HttpProblem> {
-    let mut attempts = 0..READS_MAX;
-    loop {
-        // Only all shards together know which one the device was in last.
-        let reads = api.node.shards.iter().map(|shard| async move {
-            let read =
-                meridian_cluster::read_position(&api.node.cluster.groups, shard, device).await?;
-            Ok::<_, String>((shard, read))
-        });
-        let reads = futures::future::try_join_all(reads).await;
-        let reads = reads.map_err(|reason| {
-            HttpProblem::unavailable(format!(
-                "no majority confirms the last position: {reason}; consistency=cache returns the copy of this node"
-            ))
-        })?;
-        // One shard answered before the device came, and the other one after it had gone.
-        let newest = reads
-            .iter()
-            .max_by_key(|(_, read)| (read.moves, !read.is_elsewhere));
-        let is_missed = newest.is_some_and(|(_, read)| read.is_elsewhere && read.moves.is_some());
-        if is_missed && attempts.next().is_some() {
-            tokio::time::sleep(RETRY_DELAY).await;
-            continue;
+        Some("linearizable") => {
+            let found = linearizable(node, scope, &device).await;
+            ("linearizable", found.map_err(Into::into))
         }
-        let located = reads
-            .into_iter()
-            .filter_map(|(shard, read)| Some((shard, read.located?, read.applied_index)));
-        let newest = located.max_by_key(|(_, located, _)| located.fix.ts_ms);
-        let newest = newest.filter(|(_, located, _)| regions.has(&located.region));
-        let (shard, located, applied_index) = newest.ok_or_else(|| unknown(device))?;
-        return Ok(answer("linearizable", shard, &located, applied_index));
-    }
-}
-
-fn unknown(device: &str) -> HttpProblem {
-    HttpProblem::not_found(format!("no device \"{}\"", device_name(device)))
+        Some(_) => {
+            let detail = "must be cache or linearizable";
+            return Err(HttpProblem::invalid("consistency", detail));
+        }
+    };
+    let found = found.map_err(|problem| without_internals(&caller, problem))?;
+    let found = found.ok_or_else(|| unknown(device_name(&device)))?;
+    Ok(answer(consistency, &found))
 }
 
 /// A position, with its shard and its consistency in the headers.
-fn answer(
-    consistency: &'static str,
-    shard: &Shard,
-    located: &Located,
-    applied_index: u64,
-) -> Response {
-    let mut response = Json(position(located)).into_response();
+fn answer(consistency: &'static str, found: &SourcedPosition) -> Response {
+    let mut response = Json(position(&found.located)).into_response();
     let headers = response.headers_mut();
     headers.insert(
         "meridian-consistency",
         HeaderValue::from_static(consistency),
     );
-    headers.insert(APPLIED_INDEX_HEADER, HeaderValue::from(applied_index));
-    // The name of a shard may have characters that a header cannot have.
-    if let Ok(name) = HeaderValue::from_str(&shard.name) {
-        headers.insert(SHARD_HEADER, name);
+    if let Some(replica) = &found.replica {
+        headers.insert(APPLIED_INDEX_HEADER, replica.applied_index.into());
+        // The name of a shard may have characters that a header cannot have.
+        if let Ok(name) = HeaderValue::from_str(&replica.shard) {
+            headers.insert(SHARD_HEADER, name);
+        }
+    }
+    if let Some(silence_ms) = found.leader_heard_ms {
+        headers.insert("meridian-leader-heard-ms", silence_ms.into());
     }
     response
 }
@@ -269,19 +199,19 @@ pub(crate) async fn query(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<PositionPage>, HttpProblem> {
-    find(&api, caller.regions(), &parameters).await.map(Json)
+    find(&api, caller.scope(), &parameters).await.map(Json)
 }
 
-/// The answer of [`query`] for a caller with these regions.
+/// The answer of [`query`] for a scope.
 pub(crate) async fn find(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: &Scope,
     parameters: &Parameters,
 ) -> Result<PositionPage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let mut place = place(parameters)?;
     if let QueryArea::Fence(id) = &mut place {
-        *id = fences::whole_id(&api.node, regions, id);
+        *id = fences::whole_id(&api.node, scope, id);
     }
     if matches!(place, QueryArea::Nearest(_) | QueryArea::Within(..))
         && parameters.get("since").is_some()
@@ -289,31 +219,27 @@ pub(crate) async fn find(
         return Err(HttpProblem::invalid("since", "requires bbox or fence"));
     }
     if parameters.get("at").is_some() {
-        let (found, cursor) = in_the_past(api, (place, parameters), limit, regions).await?;
+        let (found, cursor) = in_the_past(api, place, parameters, limit, scope).await?;
         return Ok(Paged::new(found.iter().map(position).collect(), cursor));
     }
     let (found, cursor) = match &place {
         QueryArea::Nearest(at) => {
-            let found = nearest(&api.node, (*at, None), (None, limit), regions);
+            let found = nearest(&api.node, scope, NearestSearch::around(*at, limit));
             (found.await?, None)
         }
         QueryArea::Within(at, radius_m) => {
-            within(api, parameters, (*at, *radius_m), limit, regions).await?
+            within(api, parameters, *at, *radius_m, limit, scope).await?
         }
-        QueryArea::Box(sides) => {
-            let area = located::area_in_query(Area::Box(*sides));
-            page(api, parameters, limit, regions, area).await?
-        }
+        QueryArea::Box(sides) => page(api, parameters, limit, scope, Area::Box(*sides)).await?,
         QueryArea::Fence(id) => {
-            fences::check_parameter(api, regions, id)?;
-            let area = by_area::Area::Fence(id.clone());
-            page(api, parameters, limit, regions, area).await?
+            let fence = fences::in_parameter(&api.node, scope, id)?;
+            page(api, parameters, limit, scope, Area::Fence(&fence)).await?
         }
     };
     let mut page = Paged::new(found.iter().map(position).collect(), cursor);
     // With `since`, an empty answer only says that nothing has moved.
     if parameters.get("since").is_none() {
-        page.meta.hint = hint(api, &place, &found, regions).await;
+        page.meta.hint = hint(api, &place, &found, scope).await;
     }
     Ok(page)
 }
@@ -321,24 +247,29 @@ pub(crate) async fn find(
 /// One page of the devices that were in an area at the time `at`, and the cursor of the next page.
 async fn in_the_past(
     api: &Api,
-    (place, parameters): (QueryArea, &Parameters),
+    place: QueryArea,
+    parameters: &Parameters,
     limit: usize,
-    regions: &VisibleRegions,
+    scope: &Scope,
 ) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
-    let times = parameters.since()?..=parameters.time("at", 0)?;
+    let (since_ms, at_ms) = (parameters.since()?, parameters.time("at", 0)?);
     let cursor = |kind| {
         let cursor = parameters.get("cursor");
         cursor
             .map(|cursor| cursor.strip_prefix(kind).ok_or_else(wrong_cursor))
             .transpose()
     };
-    let in_area =
-        |area, part| past_positions::in_area(&api.node, (area, times.clone()), part, regions);
+    let in_area = |area, after, count| {
+        let part = AreaPart {
+            after,
+            count,
+            since_ms,
+        };
+        past_positions::in_area(&api.node, scope, area, at_ms, part)
+    };
     let in_circle = |center, radius_m| {
-        in_area(
-            PastArea::Circle(Circle { center, radius_m }),
-            ("", usize::MAX),
-        )
+        let circle = PastArea::Circle(Circle { center, radius_m });
+        in_area(circle, "", usize::MAX)
     };
     let mut found = match place {
         QueryArea::Nearest(center) => {
@@ -361,18 +292,14 @@ async fn in_the_past(
         QueryArea::Box(sides) => {
             in_area(
                 PastArea::Box(sides),
-                (cursor(AFTER)?.unwrap_or(""), limit + 1),
+                cursor(AFTER)?.unwrap_or(""),
+                limit + 1,
             )
             .await?
         }
         QueryArea::Fence(id) => {
-            fences::check_parameter(api, regions, &id)?;
-            let fences = api.node.cluster.meta.lock().fences().clone();
-            let Some((_, fence)) = fences.get(&id) else {
-                return Ok((Vec::new(), None));
-            };
-            let area = PastArea::Fence(std::sync::Arc::clone(fence));
-            in_area(area, (cursor(AFTER)?.unwrap_or(""), limit + 1)).await?
+            let area = PastArea::Fence(fences::in_parameter(&api.node, scope, &id)?);
+            in_area(area, cursor(AFTER)?.unwrap_or(""), limit + 1).await?
         }
     };
     let more = found.len() > limit;
@@ -398,19 +325,25 @@ const FARTHER: &str = "farther:";
 async fn within(
     api: &Api,
     parameters: &Parameters,
-    (at, radius_m): (Coordinate, f64),
+    center: Coordinate,
+    radius_m: f64,
     limit: usize,
-    regions: &VisibleRegions,
+    scope: &Scope,
 ) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
     let cursor = parameters.get("cursor").unwrap_or_default();
     let last = cursor.strip_prefix(FARTHER).map(read_farther).transpose()?;
     let skipped = match last {
         Some(_) => 0,
-        // Release 4864ffe counts the results that were returned.
+        // Release 0.1 counts the results that were returned.
         None => skip(parameters)?,
     };
-    let part = (last, skipped + limit + 1);
-    let mut found = nearest(&api.node, (at, Some(radius_m)), part, regions).await?;
+    let search = NearestSearch {
+        center,
+        radius_m: Some(radius_m),
+        after: last,
+        count: skipped + limit + 1,
+    };
+    let mut found = nearest(&api.node, scope, search).await?;
     found.drain(..skipped.min(found.len()));
     let more = found.len() > limit;
     found.truncate(limit);
@@ -435,22 +368,22 @@ async fn page(
     api: &Api,
     parameters: &Parameters,
     limit: usize,
-    regions: &VisibleRegions,
-    area: by_area::Area,
+    scope: &Scope,
+    area: Area<'_>,
 ) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
     let cursor = parameters.get("cursor").unwrap_or(AFTER);
     let (begin, skipped) = match cursor.strip_prefix(AFTER) {
         Some(name) => (name, 0),
-        // Release 4864ffe counts the results that were returned.
+        // Release 0.1 counts the results that were returned.
         None => ("", skip(parameters)?),
     };
     let limit = skipped + limit;
-    let query = v1::AreaPositionsQuery {
-        after: begin.to_owned(),
+    let part = AreaPart {
+        after: begin,
+        count: limit + 1,
         since_ms: parameters.since()?,
-        ..located::area_query(area, limit + 1, regions)
     };
-    let mut all = located::in_area(&api.node, &query).await?;
+    let mut all = located::in_area(&api.node, scope, area, part).await?;
     let more = all.len() > limit;
     all.truncate(limit);
     let cursor = all.last().filter(|_| more);
@@ -460,12 +393,7 @@ async fn page(
 }
 
 /// A hint if nothing was found near a place: the client may have swapped latitude and longitude.
-async fn hint(
-    api: &Api,
-    place: &QueryArea,
-    found: &[Located],
-    regions: &VisibleRegions,
-) -> Option<String> {
+async fn hint(api: &Api, place: &QueryArea, found: &[Located], scope: &Scope) -> Option<String> {
     let asked = match place {
         QueryArea::Nearest(at) | QueryArea::Within(at, _) => *at,
         QueryArea::Box([west, south, east, north]) if west <= east && found.is_empty() => {
@@ -475,7 +403,7 @@ async fn hint(
     };
     let hint =
         |nearest: located::FindNearest<'_>| meridian_geo_engine::swapped_hint(asked, nearest);
-    located::hint_by_nearest(&api.node, regions, hint).await?
+    located::hint_by_nearest(&api.node, scope, hint).await?
 }
 
 fn place(parameters: &Parameters) -> Result<QueryArea, HttpProblem> {

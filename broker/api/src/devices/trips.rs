@@ -5,8 +5,8 @@ use axum::extract::State;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::HttpProblem;
 use meridian_queries::history::stored;
-use meridian_queries::trips::{Trip, logged_trips, stored_trips};
-use meridian_shard::history::{DAY_MS, HistoryReader};
+use meridian_queries::trips::{self, Trip};
+use meridian_shard::history::DAY_MS;
 
 use crate::ApiState;
 use crate::access::caller::Caller;
@@ -47,24 +47,17 @@ pub(crate) async fn list(
         since_ms => since_ms,
     };
     let region = parameters.get("region").map(str::to_owned);
-    let keys = stored::keys_of(&api.node, caller.regions(), &device, region.as_deref()).await?;
-    let regions = caller.regions().clone();
-    let is_wanted = move |its_region: &str| {
-        regions.has(its_region) && region.as_deref().is_none_or(|region| region == its_region)
-    };
-    let mut trips: Vec<Trip> = if stored::is_ready(&api.node).await? {
-        let of_each = move |history: &HistoryReader<'_>| {
-            let of = |key: &String| stored_trips(history, key, since_ms..=until_ms, &is_wanted);
-            keys.iter().flat_map(of).collect()
-        };
-        stored::read(&api.node, of_each).await?
-    } else {
-        let found = logged_trips(&api.node, device, since_ms, is_wanted).await?;
-        let detail = "is too early: the answer would have too many events; choose a later time";
-        found.ok_or_else(|| HttpProblem::invalid("since", detail))?
-    };
-    trips.sort_by_key(|trip| trip.start.ts);
-    trips.retain(|trip| trip.start.ts <= until_ms && after < Some(trip.start.ts));
+    let found = trips::by_name(
+        &api.node,
+        caller.scope(),
+        device,
+        region,
+        since_ms..=until_ms,
+    )
+    .await?;
+    let detail = "is too early: the answer would have too many events; choose a later time";
+    let mut trips = found.ok_or_else(|| HttpProblem::invalid("since", detail))?;
+    trips.retain(|trip| after < Some(trip.start.ts));
     let more = trips.len() > limit;
     trips.truncate(limit);
     let last = trips.last().filter(|_| more);

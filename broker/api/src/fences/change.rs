@@ -6,11 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_fleet::fences::limits::{check_change_size, check_limits};
 use meridian_fleet::fences::owners::{belongs_to, is_region_of};
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Fence;
-use meridian_queries::fences::is_seen;
+use meridian_queries::fences::VisibleFences;
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
 use prost::Message as _;
@@ -32,6 +33,15 @@ pub(super) struct ChangedFences {
     pub(super) list_revision: u64,
 }
 
+/// The fences of all scopes, for the checks of a change. No answer may show them.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a change must not replace a hidden fence, and the limits count all"
+)]
+pub(super) fn all_fences(api: &Api) -> FenceStore {
+    api.node.cluster.meta.lock().fences().clone()
+}
+
 /// Changes the fences if the caller may do so, and `condition` is met: by the fence `id`, or else
 /// by all fences as one object.
 pub(super) async fn change(
@@ -43,10 +53,10 @@ pub(super) async fn change(
 ) -> Result<ChangedFences, HttpProblem> {
     let bytes = wanted.encoded_len();
     // The checks must still be right when the change is made.
-    let is_checked = condition.is_given() || scope.regions.names().is_some();
+    let is_checked = condition.is_given() || !scope.has_all_regions();
     for _ in 0..ATTEMPTS_MAX {
         let (attempt, of_tenant) = long_work(bytes, || {
-            let fences = api.node.cluster.meta.lock().fences().clone();
+            let fences = all_fences(api);
             let mut attempt = wanted.clone();
             scope.narrow(&mut attempt, &fences);
             check(&fences, &attempt, scope, condition, id)?;
@@ -54,8 +64,9 @@ pub(super) async fn change(
                 // Without effect if the fences change before.
                 attempt.revision = fences.revision + 1;
             }
-            let after = |_| scope.revision_after(&fences, &attempt, attempt.revision);
-            let of_tenant = scope.tenant.map(after);
+            let seen = VisibleFences::among(&fences, scope.caller);
+            let after = |_| scope.revision_after(&seen, &attempt, attempt.revision);
+            let of_tenant = scope.tenant().map(after);
             Ok::<_, HttpProblem>((attempt, of_tenant))
         })?;
         let changed = api.node.cluster.groups.change_fences(attempt).await;
@@ -72,7 +83,7 @@ pub(super) async fn change(
                 list_revision: of_tenant.unwrap_or(revision),
             });
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        runtime::sleep(RETRY_DELAY).await;
     }
     Err(HttpProblem::unavailable(
         "nothing was changed, because other changes of the fences came first each time: try again",
@@ -96,12 +107,12 @@ fn check(
             format!("fence {id}"),
         ),
         None => (
-            Some(scope.revision(fences)),
+            Some(scope.revision(&VisibleFences::among(fences, scope.caller))),
             "the list of fences".to_owned(),
         ),
     };
     condition.check(current, &what)?;
-    if let Some(tenant) = scope.tenant {
+    if let Some(tenant) = scope.tenant() {
         // The caller of a WebSocket has the tenant as it was at the beginning.
         let present = scope.accounts.tenant(&tenant.name);
         check_limits(fences, wanted, present.as_deref().unwrap_or(tenant))?;
@@ -122,16 +133,17 @@ fn check_regions(
     change: &log::PutFences,
     scope: FenceScope<'_>,
 ) -> Result<(), HttpProblem> {
-    if scope.regions.names().is_none() {
+    if scope.has_all_regions() {
         return Ok(());
     }
+    let seen = VisibleFences::among(fences, scope.caller);
     let ids = change.upserts.iter().map(|record| &record.id);
     let replaced: Vec<&Arc<Fence>> = (ids.chain(&change.removes))
         .filter_map(|id| Some(fences.get(id)?.1))
         .collect();
-    if let Some(tenant) = scope.tenant
+    if let Some(tenant) = scope.tenant()
         && let Some(fence) = (replaced.iter())
-            .find(|fence| is_seen(fence, scope.regions) && !belongs_to(fence, tenant))
+            .find(|fence| seen.get(fence.id()).is_some() && !belongs_to(fence, tenant))
     {
         return Err(HttpProblem::forbidden(format!(
             "fence {} is the provider's, and you can only read it: for a fence of your own, use \
@@ -149,15 +161,15 @@ fn check_regions(
     };
     for record in &change.upserts {
         let fence = parse(record)?;
-        if let Some(tenant) = scope.tenant
-            && scope.whole_id(fences, fence.id()) != fence.id()
+        if let Some(tenant) = scope.tenant()
+            && scope.whole_id(&seen, fence.id()) != fence.id()
         {
             // The body has a form in which its Features could not be given their prefix.
             let whole = tenant.own_id(fence.id());
             let detail = format!("fence {} needs the id {whole}", fence.id());
             return Err(HttpProblem::forbidden(detail));
         }
-        if let Some(tenant) = scope.tenant
+        if let Some(tenant) = scope.tenant()
             && fence.regions().iter().all(|one| tenant.owns_id(one))
             && !tenant.owns_id(fence.id())
         {
@@ -178,7 +190,7 @@ fn check_regions(
 /// Refuses a fence of the provider that has the id of a tenant and other regions. The alerts there
 /// would show the name of that tenant.
 fn check_owners(change: &log::PutFences, scope: FenceScope<'_>) -> Result<(), HttpProblem> {
-    if scope.tenant.is_some() {
+    if scope.tenant().is_some() {
         return Ok(());
     }
     for record in &change.upserts {
@@ -196,9 +208,10 @@ fn check_owners(change: &log::PutFences, scope: FenceScope<'_>) -> Result<(), Ht
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test has no guard")]
 mod tests {
 
-    use meridian_auth::{ClusterAccounts, VisibleRegions};
+    use meridian_auth::{ClusterAccounts, Scope, VisibleRegions};
     use serde_json::{Value, json};
 
     use super::*;
@@ -222,8 +235,7 @@ mod tests {
             };
             let scope = FenceScope {
                 accounts: &ClusterAccounts::default(),
-                regions,
-                tenant: None,
+                caller: &Scope::of_caller(None, None, regions),
             };
             check_regions(&FenceStore::default(), &change, scope).is_ok()
         };

@@ -1,16 +1,13 @@
 //! The routes of fences, as GeoJSON in and out.
 //!
 //! `visible` selects the fences of a caller. `reading` makes records of a body, and `change` checks
-//! and stores them. `trial` and `rehearsal` only show their effect. `scope` keeps the fences of
-//! tenants apart.
+//! and stores them. `scope` keeps the fences of tenants apart.
 
 mod change;
 pub(crate) mod own_properties;
 mod reading;
-mod rehearsal;
 pub(crate) mod schemas;
 mod scope;
-pub(crate) mod trial;
 pub(crate) mod visible;
 
 use std::borrow::Cow;
@@ -21,27 +18,30 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use change::change;
-use meridian_auth::VisibleRegions;
+use change::{all_fences, change};
+use meridian_auth::Scope;
+use meridian_base::clock::wall_ms;
 use meridian_fleet::fences::groups;
 use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_queries::fences::trial::{self, FenceTrial};
+pub(crate) use meridian_queries::fences::whole_id;
+use meridian_queries::fences::{VisibleFences, rehearsal};
 use meridian_queries::located;
 use meridian_raft::{long_copy, long_work};
-use meridian_shard::{FenceStore, log};
+use meridian_shard::log;
 use prost::Message as _;
 use reading::{read_change, read_one};
 use schemas::{FenceCollection, FenceFeature};
 pub(crate) use scope::FenceScope;
 use serde::Serialize;
 use serde_json::json;
-use trial::FenceTrial;
 use utoipa::ToSchema;
-pub(crate) use visible::{check_parameter, find, page, whole_id};
+pub(crate) use visible::{find, in_parameter, page};
 
 use crate::access::caller::Caller;
 use crate::http::answer::Long;
 use crate::http::condition::{Condition, ObjectVersion, tagged, unchanged};
-use crate::http::request::{Lenient, Name, Parameters};
+use crate::http::request::{Lenient, Name, Parameters, time_ms};
 use crate::http::shared_parameters::{FenceFileParameters, IfChanged, IfMatch, Paging};
 use crate::{Api, ApiState};
 
@@ -64,15 +64,15 @@ pub(crate) async fn list(
     headers: HeaderMap,
     Lenient(parameters): Lenient,
 ) -> Result<Response, HttpProblem> {
-    let fences = api.node.cluster.meta.lock().fences().clone();
-    let scope = FenceScope::new(&api.node, &caller);
+    let fences = VisibleFences::read(&api.node, caller.scope());
+    let scope = FenceScope::new(&api.node, caller.scope());
     let revision = scope.revision(&fences);
-    let version = ObjectVersion::seen_with(caller.regions(), revision);
+    let version = ObjectVersion::seen_with(caller.scope().regions(), revision);
     if let Some(unchanged) = unchanged(&headers, version)? {
         return Ok(unchanged);
     }
-    let body = long_copy(fences.bytes(), || {
-        collection((fences, revision), scope, &parameters)
+    let body = long_copy(fences.cluster_bytes(), || {
+        collection(fences, revision, scope, &parameters)
     })?;
     let answer = ([(header::CONTENT_TYPE, "application/json")], body).into_response();
     Ok(tagged(answer, version))
@@ -80,11 +80,12 @@ pub(crate) async fn list(
 
 /// Takes `fences`, so that they are freed here if they have changed meanwhile.
 fn collection(
-    (fences, revision): (FenceStore, u64),
+    fences: VisibleFences,
+    revision: u64,
     scope: FenceScope<'_>,
     parameters: &Parameters,
 ) -> Result<String, HttpProblem> {
-    let (records, cursor) = page(&fences, scope.regions, parameters)?;
+    let (records, cursor) = page(&fences, parameters)?;
     let features: Vec<Cow<'_, str>> = (records.iter())
         .map(|record| scope.text(&fences, record))
         .collect();
@@ -113,9 +114,9 @@ pub(crate) async fn get(
     Name(id): Name,
     headers: HeaderMap,
 ) -> Result<Response, HttpProblem> {
-    let fences = api.node.cluster.meta.lock().fences().clone();
-    let scope = FenceScope::new(&api.node, &caller);
-    let record = find(&fences, caller.regions(), &scope.whole_id(&fences, &id))?;
+    let fences = VisibleFences::read(&api.node, caller.scope());
+    let scope = FenceScope::new(&api.node, caller.scope());
+    let record = find(&fences, &scope.whole_id(&fences, &id))?;
     if let Some(unchanged) = unchanged(&headers, record.rev)? {
         return Ok(unchanged);
     }
@@ -211,32 +212,28 @@ pub(crate) async fn store(
     body: &[u8],
     condition: &Condition,
 ) -> Result<StoredFence, HttpProblem> {
-    let stored = api.node.cluster.meta.lock().fences().clone();
-    let scope = FenceScope::new(&api.node, caller);
-    let id = scope.whole_id(&stored, id);
+    let stored = all_fences(api);
+    let scope = FenceScope::new(&api.node, caller.scope());
+    let id = scope.whole_id(&VisibleFences::among(&stored, caller.scope()), id);
     let is_new = stored.get(&id).is_none();
     let (record, mut warnings) = long_work(body.len(), || read_one(scope, &id, body, &stored))?;
     let mut wanted = log::PutFences {
         upserts: vec![record],
         ..Default::default()
     };
-    warnings.extend(groups::add_members(&api.node, scope.tenant, &mut wanted).await?);
-    warnings.extend(swapped_fences(api, scope.regions, &wanted).await);
+    warnings.extend(groups::add_members(&api.node, caller.scope(), &mut wanted).await?);
+    warnings.extend(swapped_fences(api, caller.scope(), &wanted).await);
     let changed = change(api, scope, wanted, condition, Some(&id)).await?;
     Ok(StoredFence {
         is_new,
         revision: changed.revision,
-        id: scope.tenant.map(|_| id),
+        id: scope.tenant().map(|_| id),
         warnings,
     })
 }
 
 /// Warnings about fences whose latitudes and longitudes seem to be swapped.
-async fn swapped_fences(
-    api: &Api,
-    regions: &VisibleRegions,
-    wanted: &log::PutFences,
-) -> Vec<String> {
+async fn swapped_fences(api: &Api, scope: &Scope, wanted: &log::PutFences) -> Vec<String> {
     let bytes = wanted.encoded_len();
     let warn = |nearest: located::FindNearest<'_>| {
         let features = wanted.upserts.iter();
@@ -245,7 +242,7 @@ async fn swapped_fences(
             meridian_geo_engine::swapped_fences(features, nearest)
         })
     };
-    let warnings = located::hint_by_nearest(&api.node, regions, warn);
+    let warnings = located::hint_by_nearest(&api.node, scope, warn);
     warnings.await.unwrap_or_default()
 }
 
@@ -310,10 +307,10 @@ async fn put_all(
     let condition = Condition::read(headers)?;
     let body = read_body(body, BODY_MAX).await?;
     let id_property = parameters.get("id_property").map(str::to_owned);
-    let (scope, regions) = (FenceScope::new(&api.node, caller), caller.regions());
+    let scope = FenceScope::new(&api.node, caller.scope());
     let (mut wanted, mut warnings) =
         read_change(api, caller, body, id_property, replace_all).await?;
-    warnings.extend(swapped_fences(api, regions, &wanted).await);
+    warnings.extend(swapped_fences(api, caller.scope(), &wanted).await);
     let mut answer = StoredFences {
         fences: Long::from(wanted.upserts.len() as u64),
         warnings,
@@ -330,18 +327,34 @@ async fn put_all(
                 "requires dry_run=true; nothing was changed",
             ));
         }
-        let since_ms = rehearsal::since_ms(since)?;
-        answer.rehearsal = Some(rehearsal::run(&api.node, &wanted, since_ms, scope).await?);
+        let since_ms = rehearsed_since_ms(since)?;
+        answer.rehearsal =
+            Some(rehearsal::run(&api.node, caller.scope(), &wanted, since_ms).await?);
     }
     if is_dry {
-        let fences = api.node.cluster.meta.lock().fences().clone();
-        scope.narrow(&mut wanted, &fences);
-        answer.dry_run = Some(trial::compare(&api.node, wanted, regions).await?);
+        scope.narrow(&mut wanted, &all_fences(api));
+        answer.dry_run = Some(trial::compare(&api.node, caller.scope(), wanted).await?);
         return Ok(Json(answer).into_response());
     }
     let changed = change(api, scope, wanted, &condition, None).await?;
-    let version = ObjectVersion::seen_with(regions, changed.list_revision);
+    let version = ObjectVersion::seen_with(caller.scope().regions(), changed.list_revision);
     Ok(tagged(Json(answer).into_response(), version))
+}
+
+/// The time in the parameter `since`, which may also be a duration before now.
+fn rehearsed_since_ms(text: &str) -> Result<i64, HttpProblem> {
+    let ago = || {
+        let ago = humantime::parse_duration(text).ok()?;
+        Some(wall_ms().saturating_sub(i64::try_from(ago.as_millis()).ok()?))
+    };
+    let since_ms = time_ms(text).or_else(ago).map(|since_ms| since_ms.max(0));
+    since_ms
+        .filter(|since_ms| *since_ms <= wall_ms())
+        .ok_or_else(|| {
+            let detail =
+                "must be a duration such as 7d, or a past time such as 2026-11-24T08:00:00Z";
+            HttpProblem::invalid("since", detail)
+        })
 }
 
 /// Stores the fences of a FeatureCollection, or changes nothing.
@@ -352,8 +365,8 @@ pub(crate) async fn store_all(
     replace_all: bool,
 ) -> Result<StoredFences, HttpProblem> {
     let (wanted, mut warnings) = read_change(api, caller, body, None, replace_all).await?;
-    let scope = FenceScope::new(&api.node, caller);
-    warnings.extend(swapped_fences(api, scope.regions, &wanted).await);
+    let scope = FenceScope::new(&api.node, caller.scope());
+    warnings.extend(swapped_fences(api, caller.scope(), &wanted).await);
     let fences = Long::from(wanted.upserts.len() as u64);
     change(api, scope, wanted, &Condition::default(), None).await?;
     Ok(StoredFences {
@@ -392,10 +405,10 @@ pub(crate) async fn remove_one(
     id: &str,
     condition: &Condition,
 ) -> Result<String, HttpProblem> {
-    let scope = FenceScope::new(&api.node, caller);
+    let scope = FenceScope::new(&api.node, caller.scope());
     let id = {
-        let fences = api.node.cluster.meta.lock().fences().clone();
-        let found = find(&fences, scope.regions, &scope.whole_id(&fences, id))?;
+        let fences = VisibleFences::read(&api.node, caller.scope());
+        let found = find(&fences, &scope.whole_id(&fences, id))?;
         found.id.clone()
     };
     let wanted = log::PutFences {

@@ -1,13 +1,13 @@
 //! Properties of a fence that are its author's own, although a setting has the same name.
 //!
 //! `file ─► **set aside** ─► fence ─► **record** ─► log`, and `log ─► **as given** ─► answer`.
-//! Release 4864ffe keeps all unknown properties without effect. So programs may have fences with a
+//! Release 0.1 keeps all unknown properties without effect. So programs may have fences with a
 //! `schedule` such as `"Mon-Fri 08:00-18:00"`, or with the address of a driver in `announce`. A
 //! value that is no valid setting stays without effect, and so does one that the fence has had
 //! since that release. The answer warns of both.
 //!
-//! All replicas must read the same fence, and those of release 56a3658 refuse such a value in a
-//! record of theirs. So the record says that it has the meaning of 4864ffe, if the fence uses
+//! All replicas must read the same fence, and those of release 0.2 refuse such a value in a
+//! record of theirs. So the record says that it has the meaning of release 0.1, if the fence uses
 //! nothing newer. Otherwise the value is stored beside `properties`.
 
 use std::borrow::Cow;
@@ -124,7 +124,7 @@ pub(crate) fn warnings(feature: &Value) -> Vec<String> {
             format!("{name} is kept without effect, because it is no setting: {mistake}")
         }
         None => format!(
-            "{name} is kept without effect, as release 4864ffe stored it; to use the setting, put the fence without it, \
+            "{name} is kept without effect, as release 0.1 stored it; to use the setting, put the fence without it, \
              and then with it"
         ),
     };
@@ -202,6 +202,7 @@ fn restore(feature: &mut JsonMembers<'_>) -> bool {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test has no guard")]
 mod tests {
     use meridian_shard::{MemoryStore, MetaState};
 
@@ -240,7 +241,7 @@ mod tests {
             self.meta.apply(&entry, &mut self.store);
         }
 
-        /// Stores a fence as release 4864ffe does.
+        /// Stores a fence as release 0.1 does.
         fn store_former(&mut self, feature: &Value) {
             self.store(log::FenceRecord {
                 id: "yard".to_owned(),
@@ -250,7 +251,7 @@ mod tests {
         }
 
         /// Puts a fence as the HTTP API does. Returns the record and the warnings, after checking
-        /// that release 56a3658 can read the record and that the fence is given back as it was put.
+        /// that release 0.2 can read the record and that the fence is given back as it was put.
         fn put(&mut self, feature: &Value) -> (log::FenceRecord, Vec<String>) {
             let fences = self.meta.fences().clone();
             let text = set_aside(feature.to_string().into(), &fences).into_owned();
@@ -269,7 +270,7 @@ mod tests {
         }
     }
 
-    /// Values that programs of 4864ffe can have under the names of newer settings.
+    /// Values that programs of release 0.1 can have under the names of newer settings.
     fn own_values() -> Vec<(&'static str, Value)> {
         vec![
             ("schedule", json!("Mon-Fri 08:00-18:00")),
@@ -305,7 +306,7 @@ mod tests {
         for (name, value) in own_values() {
             let mut fences = Fences::default();
             let (record, warnings) = fences.put(&yard(json!({ name: value })));
-            assert!(!record.extended, "as in 4864ffe: {name} {value}");
+            assert!(!record.extended, "as in release 0.1: {name} {value}");
             assert!(!record.feature_json.contains(ASIDE));
             let [warning] = &warnings[..] else {
                 panic!("{name} {value}: {warnings:?}");
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_of_release_4864ffe_that_is_read_and_put_back_keeps_its_meaning() {
+    fn a_fence_of_release_0_1_that_is_read_and_put_back_keeps_its_meaning() {
         let mut fences = Fences::default();
         fences.store_former(&yard(json!({ "confirm_s": 30, "announce": true })));
         let mut feature = fences.get();
@@ -363,7 +364,7 @@ mod tests {
         feature["properties"]["radius_m"] = json!(400);
         let (record, warnings) = fences.put(&feature);
         assert!(!record.extended && warnings.len() == 2, "{warnings:?}");
-        assert!(warnings[0].contains("announce is kept without effect, as release 4864ffe"));
+        assert!(warnings[0].contains("announce is kept without effect, as release 0.1"));
         // The program now uses one of the settings.
         feature["properties"]["confirm_s"] = json!(60);
         let (record, warnings) = fences.put(&feature);
@@ -376,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn an_area_of_release_4864ffe_across_180_degrees_is_read_as_before_until_it_is_changed() {
+    fn an_area_of_release_0_1_across_180_degrees_is_read_as_before_until_it_is_changed() {
         let mut feature = yard(json!({}));
         let area = |east: i32| json!({ "type": "Polygon", "coordinates": [[[177, -19], [east, -19], [east, -16], [177, -16], [177, -19]]] });
         feature["geometry"] = area(-178);

@@ -12,9 +12,11 @@ use meridian_geo_engine::{
     Fence, FenceError, JsonMembers, change_features, fence_warnings, read_fence_file,
     split_collection, with_ids_from, with_offsets,
 };
+use meridian_queries::fences::VisibleFences;
 use meridian_shard::{FenceStore, log};
 use serde_json::{Map, Value, json};
 
+use super::change::all_fences;
 use super::own_properties::{self, set_aside};
 use super::scope::FenceScope;
 use crate::Api;
@@ -38,7 +40,8 @@ pub(super) fn read_one(
         let below = given(feature.get("properties")?.get("id"))?;
         Some(("/properties/id", below))
     });
-    let is_same = |own: &Value| id_text(own).is_some_and(|own| scope.whole_id(stored, &own) == id);
+    let seen = VisibleFences::among(stored, scope.caller);
+    let is_same = |own: &Value| id_text(own).is_some_and(|own| scope.whole_id(&seen, &own) == id);
     if let Some((place, own)) = own.as_ref().filter(|(_, own)| !is_same(own)) {
         return Err(HttpProblem::invalid(
             *place,
@@ -52,7 +55,7 @@ pub(super) fn read_one(
     if own.is_none() {
         members.set("id", json!(id).to_string());
     }
-    scope.adopt(&mut members, stored);
+    scope.adopt(&mut members, &seen);
     let feature_json = set_aside(members.to_string().into(), stored);
     let fence = Fence::from_geojson(&feature_json, 0);
     let fence = fence.map_err(|error| wrong(&error, feature_json.as_bytes()))?;
@@ -79,8 +82,8 @@ pub(super) async fn read_change(
     id_property: Option<String>,
     replace_all: bool,
 ) -> Result<(log::PutFences, Vec<String>), HttpProblem> {
-    let stored = api.node.cluster.meta.lock().fences().clone();
-    let (node, author) = (Arc::clone(&api.node), caller.clone());
+    let stored = all_fences(api);
+    let (node, author) = (Arc::clone(&api.node), caller.scope().clone());
     // Many fences take long to parse: not on a thread that serves connections.
     let read = tokio::task::spawn_blocking(move || {
         let scope = FenceScope::new(&node, &author);
@@ -100,7 +103,7 @@ pub(super) async fn read_change(
     let read = read.await;
     let (mut wanted, mut warnings) =
         read.map_err(|error| HttpProblem::unavailable(error.to_string()))??;
-    warnings.extend(groups::add_members(&api.node, caller.tenant.as_deref(), &mut wanted).await?);
+    warnings.extend(groups::add_members(&api.node, caller.scope(), &mut wanted).await?);
     Ok((wanted, warnings))
 }
 
@@ -127,7 +130,8 @@ fn read_collection(
                 "must be a FeatureCollection, not an array",
             ));
         }
-        let adopted = change_features(&text, |feature, _| scope.adopt(feature, stored));
+        let seen = VisibleFences::among(stored, scope.caller);
+        let adopted = change_features(&text, |feature, _| scope.adopt(feature, &seen));
         text = adopted.map_or(text, Into::into);
     }
     let text = set_aside(with_offsets(text, Timestamp::now()), stored);
@@ -169,6 +173,7 @@ fn wrong_in(error: &FenceError, file: &Value) -> HttpProblem {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test has no guard")]
 mod tests {
     use super::*;
 
@@ -181,8 +186,7 @@ mod tests {
             let stored = FenceStore::default();
             let scope = FenceScope {
                 accounts: &Default::default(),
-                regions: &Default::default(),
-                tenant: None,
+                caller: meridian_auth::Scope::cluster(),
             };
             let (record, _) = read_one(scope, "yard", body.as_bytes(), &stored).expect("a fence");
             assert_eq!(record.id, "yard");

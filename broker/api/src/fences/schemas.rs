@@ -90,7 +90,7 @@ struct FenceProperties {
     hysteresis_m: Option<f64>,
     /// `deviceOverspeed` above this speed.
     speed_limit_mps: Option<f64>,
-    // The newer settings have no types here: fences of release 4864ffe may have any values under
+    // The newer settings have no types here: fences of release 0.1 may have any values under
     // their names, and clients must be able to read those fences.
     #[serde(flatten)]
     others: HashMap<String, Value>,

@@ -10,28 +10,27 @@ use std::sync::Arc;
 use async_graphql::Result;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
+use meridian_base::runtime;
 use meridian_geo_engine::Fence;
 use meridian_node::node::Node;
-use meridian_queries::fences::is_seen;
+use meridian_queries::fences::VisibleFences;
+use meridian_queries::live_events::BATCH_DELAY;
 use meridian_raft::long_copy;
-use meridian_shard::FenceStore;
 use tokio::sync::{SemaphorePermit, watch};
 
-use super::live::BATCH_DELAY;
 use super::query::fence;
 use super::types::FenceChange;
-use crate::access::caller::Caller;
 use crate::fences::{self, FenceScope};
 
 /// A subscription with the changes that its client has not taken yet.
 struct FenceSubscriber {
     node: Arc<Node>,
-    caller: Caller,
+    scope: Scope,
     /// Notified of each change of the meta group's state.
     changed: watch::Receiver<u64>,
     /// The fences that the client knows when it has taken `waiting`.
-    fences: FenceStore,
+    fences: VisibleFences,
     /// The revision of the caller's list of `fences`.
     revision: u64,
     /// The fences that were added, changed or removed.
@@ -44,15 +43,15 @@ struct FenceSubscriber {
 pub(super) fn follow(
     node: &Arc<Node>,
     place: SemaphorePermit<'static>,
-    caller: Caller,
+    scope: Scope,
 ) -> BoxStream<'static, Result<FenceChange>> {
     // Before the fences are read, so that no change is between both.
     let changed = node.cluster.meta.changed();
-    let fences = node.cluster.meta.lock().fences().clone();
-    let waiting = long_copy(fences.bytes(), || {
-        differences(&FenceStore::default(), &fences, caller.regions())
+    let fences = VisibleFences::read(node, &scope);
+    let waiting = long_copy(fences.cluster_bytes(), || {
+        VecDeque::from_iter(fences.iter().map(|(_, fence)| Arc::clone(fence)))
     });
-    let revision = FenceScope::new(node, &caller).revision(&fences);
+    let revision = FenceScope::new(node, &scope).revision(&fences);
     let ids = waiting.iter().map(|fence| fence.id().to_owned());
     let first = FenceChange {
         revision: revision.into(),
@@ -62,7 +61,7 @@ pub(super) fn follow(
     };
     let subscriber = FenceSubscriber {
         node: Arc::clone(node),
-        caller,
+        scope,
         changed,
         fences,
         revision,
@@ -85,29 +84,29 @@ impl FenceSubscriber {
                 return Some(self.change_of(changed.id()));
             }
             self.changed.changed().await.ok()?;
-            tokio::time::sleep(BATCH_DELAY).await;
-            let present = self.node.cluster.meta.lock().fences().clone();
-            if present.revision != self.fences.revision {
+            runtime::sleep(BATCH_DELAY).await;
+            let present = VisibleFences::read(&self.node, &self.scope);
+            if present.cluster_revision() != self.fences.cluster_revision() {
                 self.compare(present);
             }
         }
     }
 
     /// Finds the changes between the fences that the client knows and the present ones.
-    fn compare(&mut self, present: FenceStore) {
-        let bytes = present.bytes().max(self.fences.bytes());
+    fn compare(&mut self, present: VisibleFences) {
+        let bytes = present.cluster_bytes().max(self.fences.cluster_bytes());
         // If there are many fences, it also takes long to free the former ones.
         long_copy(bytes, || {
             let former = std::mem::replace(&mut self.fences, present);
-            self.waiting = differences(&former, &self.fences, self.caller.regions());
-            self.revision = FenceScope::new(&self.node, &self.caller).revision(&self.fences);
+            self.waiting = differences(&former, &self.fences);
+            self.revision = FenceScope::new(&self.node, &self.scope).revision(&self.fences);
         });
     }
 
     /// The present version of the fence `id`, or its removal.
     fn change_of(&self, id: &str) -> Result<FenceChange> {
-        let present = fences::find(&self.fences, self.caller.regions(), id).ok();
-        let scope = FenceScope::new(&self.node, &self.caller);
+        let present = fences::find(&self.fences, id).ok();
+        let scope = FenceScope::new(&self.node, &self.scope);
         let shown = present.map(|record| fence(scope, &self.fences, record));
         Ok(FenceChange {
             revision: self.revision.into(),
@@ -118,28 +117,26 @@ impl FenceSubscriber {
     }
 }
 
-/// The fences that a caller with these regions saw `before` and no longer sees `after`, and those
+/// The fences that a caller saw `before` and no longer sees `after`, and those
 /// that were added or changed. Unchanged fences are the same objects in both.
-fn differences(
-    before: &FenceStore,
-    after: &FenceStore,
-    regions: &VisibleRegions,
-) -> VecDeque<Arc<Fence>> {
-    let seen_in = |fences: &FenceStore, id: &str| {
-        let found = fences.get(id).map(|(_, fence)| Arc::clone(fence));
-        found.filter(|fence| is_seen(fence, regions))
-    };
-    let seen_before = before.iter().filter(|fence| is_seen(fence, regions));
-    let removed = seen_before.filter(|fence| seen_in(after, fence.id()).is_none());
-    let seen_after = after.iter().filter(|fence| is_seen(fence, regions));
-    let changed = seen_after.filter(|fence| {
-        seen_in(before, fence.id()).is_none_or(|known| !Arc::ptr_eq(&known, fence))
+fn differences(before: &VisibleFences, after: &VisibleFences) -> VecDeque<Arc<Fence>> {
+    let removed = before
+        .iter()
+        .filter(|(_, fence)| after.get(fence.id()).is_none());
+    let changed = after.iter().filter(|(_, fence)| {
+        let known = before.get(fence.id());
+        known.is_none_or(|(_, known)| !Arc::ptr_eq(known, fence))
     });
-    removed.chain(changed).cloned().collect()
+    removed
+        .chain(changed)
+        .map(|(_, fence)| Arc::clone(fence))
+        .collect()
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test has no guard")]
 mod tests {
+    use meridian_auth::VisibleRegions;
     use meridian_shard::{MemoryStore, MetaState, log};
     use serde_json::json;
 
@@ -181,7 +178,9 @@ mod tests {
         );
         let second = put(&[("left", "oulu"), ("new", "hel")], &["gone", "far"]);
         let changed = |regions: &VisibleRegions| {
-            let fences = differences(&first, &second, regions);
+            let scope = Scope::of_caller(None, None, regions);
+            let seen = |all| VisibleFences::among(all, &scope);
+            let fences = differences(&seen(&first), &seen(&second));
             let mut ids: Vec<String> = fences.iter().map(|fence| fence.id().to_owned()).collect();
             ids.sort_unstable();
             ids

@@ -2,7 +2,8 @@
 
 use async_graphql::{Context, Object, Result};
 use meridian_gateways::http::HttpProblem;
-use meridian_shard::{FenceStore, log};
+use meridian_queries::fences::VisibleFences;
+use meridian_shard::log;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -36,7 +37,7 @@ impl Query {
         cursor: Option<String>,
     ) -> Result<Option<PositionPage>> {
         let parameters = parameters(&filter, &json!({ "limit": limit, "cursor": cursor }));
-        let found = positions::find(api(ctx), caller(ctx).regions(), &parameters).await;
+        let found = positions::find(api(ctx), caller(ctx).scope(), &parameters).await;
         found.map(Some).map_err(refused)
     }
 
@@ -50,7 +51,7 @@ impl Query {
         cursor: Option<String>,
     ) -> Result<Option<DevicePage>> {
         let parameters = parameters(&filter, &json!({ "limit": limit, "cursor": cursor }));
-        let found = devices::find(api(ctx), caller(ctx).regions(), &parameters).await;
+        let found = devices::find(api(ctx), caller(ctx).scope(), &parameters).await;
         found.map(Some).map_err(refused)
     }
 
@@ -63,8 +64,8 @@ impl Query {
         region: Option<String>,
     ) -> Result<Option<DeviceAnswer>> {
         let parameters = parameters(&Value::Null, &json!({ "region": region }));
-        let regions = caller(ctx).regions();
-        let found = devices::find_one(api(ctx), regions, &id, &parameters).await;
+        let scope = caller(ctx).scope();
+        let found = devices::find_one(api(ctx), scope, &id, &parameters).await;
         found.map(Some).map_err(refused)
     }
 
@@ -78,7 +79,7 @@ impl Query {
         cursor: Option<String>,
     ) -> Result<Option<VehiclePage>> {
         let parameters = parameters(&filter, &json!({ "limit": limit, "cursor": cursor }));
-        let found = vehicles::find(api(ctx), caller(ctx).regions(), &parameters).await;
+        let found = vehicles::find(api(ctx), caller(ctx).scope(), &parameters).await;
         found.map(Some).map_err(refused)
     }
 
@@ -91,7 +92,7 @@ impl Query {
         region: Option<String>,
     ) -> Result<Option<VehicleAnswer>> {
         let parameters = parameters(&Value::Null, &json!({ "region": region }));
-        let found = vehicles::find_one(&api(ctx).node, caller(ctx).regions(), &device, &parameters);
+        let found = vehicles::find_one(&api(ctx).node, caller(ctx).scope(), &device, &parameters);
         found.await.map(Some).map_err(refused)
     }
 
@@ -108,8 +109,8 @@ impl Query {
     ) -> Result<Option<TrackPage>> {
         let others = json!({ "order": order, "limit": limit, "cursor": cursor });
         let parameters = parameters(&filter, &others);
-        let regions = caller(ctx).regions();
-        events(devices::track_of(api(ctx), regions, device, &parameters, position_json).await)
+        let scope = caller(ctx).scope();
+        events(devices::track_of(api(ctx), scope, device, &parameters, position_json).await)
     }
 
     /// Past alerts, as far back as the history reaches
@@ -137,10 +138,10 @@ impl Query {
     ) -> Result<Option<Paged<VersionedFence>>> {
         let limit = limit.map_or(json!(LIMIT), |limit| json!(limit));
         let parameters = parameters(&Value::Null, &json!({ "limit": limit, "cursor": cursor }));
-        let fences = api(ctx).node.cluster.meta.lock().fences().clone();
-        let page = fences::page(&fences, caller(ctx).regions(), &parameters);
+        let fences = VisibleFences::read(&api(ctx).node, caller(ctx).scope());
+        let page = fences::page(&fences, &parameters);
         let (records, cursor) = page.map_err(refused)?;
-        let scope = FenceScope::new(&api(ctx).node, caller(ctx));
+        let scope = FenceScope::new(&api(ctx).node, caller(ctx).scope());
         let data = records.iter().map(|record| fence(scope, &fences, record));
         let data: Result<Vec<VersionedFence>> = data.collect();
         Ok(Some(Paged::new(data?, cursor.map(str::to_owned))))
@@ -149,13 +150,9 @@ impl Query {
     /// One fence
     #[graphql(complexity = "FENCE_COMPLEXITY + child_complexity")]
     async fn fence(&self, ctx: &Context<'_>, id: String) -> Result<Option<VersionedFence>> {
-        let fences = api(ctx).node.cluster.meta.lock().fences().clone();
-        let scope = FenceScope::new(&api(ctx).node, caller(ctx));
-        let found = fences::find(
-            &fences,
-            caller(ctx).regions(),
-            &scope.whole_id(&fences, &id),
-        );
+        let fences = VisibleFences::read(&api(ctx).node, caller(ctx).scope());
+        let scope = FenceScope::new(&api(ctx).node, caller(ctx).scope());
+        let found = fences::find(&fences, &scope.whole_id(&fences, &id));
         fence(scope, &fences, found.map_err(refused)?).map(Some)
     }
 }
@@ -163,7 +160,7 @@ impl Query {
 /// A fence with its revision.
 pub(super) fn fence(
     scope: FenceScope<'_>,
-    fences: &FenceStore,
+    fences: &VisibleFences,
     record: &log::FenceRecord,
 ) -> Result<VersionedFence> {
     Ok(VersionedFence {

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use meridian_auth::Grant;
 use meridian_gateways::http::HttpProblem;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -160,7 +159,7 @@ struct Opening {
     needs_credentials: bool,
     proof: CallerProof,
     /// Gets the proof of the caller, with its rights.
-    begun: oneshot::Sender<(CallerProof, Grant)>,
+    begun: oneshot::Sender<(CallerProof, Caller)>,
     /// Limits the WebSockets without a known caller.
     _unknown: Option<SemaphorePermit<'static>>,
 }
@@ -183,7 +182,7 @@ impl Opening {
         data.insert(Arc::clone(&self.proof.client));
         data.insert(self.api);
         // If the WebSocket has ended meanwhile, nothing waits for it.
-        let _unless_ended = self.begun.send((self.proof, caller.grant.clone()));
+        let _unless_ended = self.begun.send((self.proof, caller.clone()));
         data.insert(SocketCaller(caller.clone()));
         data.insert(caller);
         Ok(data)
@@ -198,9 +197,9 @@ fn credentials(payload: &Value) -> Option<RequestCredentials> {
 }
 
 /// Returns when the first message is late, or the caller has lost rights.
-async fn lapsed(api: Arc<Api>, begun: oneshot::Receiver<(CallerProof, Grant)>) {
+async fn lapsed(api: Arc<Api>, begun: oneshot::Receiver<(CallerProof, Caller)>) {
     match tokio::time::timeout(INIT_TIMEOUT, begun).await {
-        Ok(Ok((proof, grant))) => proof.lapsed(api, grant).await,
+        Ok(Ok((proof, caller))) => proof.lapsed(api, caller).await,
         // The client was refused. The WebSocket closes when it has sent the reason.
         Ok(Err(_)) => pending().await,
         Err(_) => {}

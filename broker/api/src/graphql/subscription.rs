@@ -31,15 +31,14 @@ impl SubscriptionRoot {
         fence: Option<String>,
     ) -> Result<BoxStream<'static, Result<ReportedPosition>>> {
         let place = take_place()?;
-        let regions = caller(ctx).regions().clone();
-        let fence = fence.map(|id| fences::whole_id(&api(ctx).node, &regions, &id));
+        let scope = caller(ctx).scope();
+        let fence = fence.map(|id| fences::whole_id(&api(ctx).node, scope, &id));
         let is = |wanted: &Option<String>, value: &str| {
             wanted.as_ref().is_none_or(|wanted| wanted == value)
         };
         let pick = move |event: &Body| match event {
             Body::Position(position)
-                if regions.has(&position.region)
-                    && is(&device, &position.device)
+                if is(&device, &position.device)
                     && is(&region, &position.region)
                     && (fence.as_ref()).is_none_or(|fence| position.fences.contains(fence)) =>
             {
@@ -47,7 +46,7 @@ impl SubscriptionRoot {
             }
             _ => None,
         };
-        follow(api(ctx), place, (EventSelection::POSITIONS, pick)).await
+        follow(api(ctx), scope, place, EventSelection::POSITIONS, pick).await
     }
 
     /// Alerts from now on
@@ -65,14 +64,20 @@ impl SubscriptionRoot {
             "device": device, "region": region, "fence": fence, "type": kind, "group": group,
         });
         let parameters = parameters(&Value::Null, &others);
-        let filter =
-            alerts::AlertSelection::read(&api(ctx).node, &parameters, caller(ctx).regions())
-                .map_err(refused)?;
+        let filter = alerts::AlertSelection::read(&api(ctx).node, &parameters, caller(ctx).scope())
+            .map_err(refused)?;
         let pick = move |event: &Body| match event {
             Body::Alert(alert) if filter.has(alert) => Some(typed(filter.json(alert))),
             _ => None,
         };
-        follow(api(ctx), place, (EventSelection::ALERTS, pick)).await
+        follow(
+            api(ctx),
+            caller(ctx).scope(),
+            place,
+            EventSelection::ALERTS,
+            pick,
+        )
+        .await
     }
 
     /// The present devices, then each whose state, region or fences have changed
@@ -89,7 +94,7 @@ impl SubscriptionRoot {
         let others =
             json!({ "q": q, "region": region, "fence": fence, "state": state, "group": group });
         let parameters = parameters(&Value::Null, &others);
-        let filter = devices::selection(&api(ctx).node, &parameters, caller(ctx).regions())
+        let filter = devices::selection(&api(ctx).node, &parameters, caller(ctx).scope())
             .map_err(refused)?;
         device_changes::follow(api(ctx), place, filter).await
     }
@@ -97,7 +102,7 @@ impl SubscriptionRoot {
     /// The present fences, then each that is added, changed or removed
     async fn fences(&self, ctx: &Context<'_>) -> Result<BoxStream<'static, Result<FenceChange>>> {
         let place = take_place()?;
-        let caller = caller(ctx).clone();
-        Ok(fence_changes::follow(&api(ctx).node, place, caller))
+        let scope = caller(ctx).scope().clone();
+        Ok(fence_changes::follow(&api(ctx).node, place, scope))
     }
 }

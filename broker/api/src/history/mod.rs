@@ -3,7 +3,7 @@
 pub(crate) mod schemas;
 mod sealed;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_gateways::http::HttpProblem;
 use meridian_queries::history::{self, EventOrder, HistoryRequest, StoredEvents, TimeRange};
 use meridian_shard::log;
@@ -14,16 +14,15 @@ use crate::http::answer::{Long, PageMeta, Paged};
 use crate::http::request::Parameters;
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
-/// `seen`: the regions of the caller that gets the cursors.
 pub(crate) async fn page<T: Send + 'static>(
     api: &Api,
     parameters: &Parameters,
-    seen: &VisibleRegions,
+    scope: &Scope,
     events: StoredEvents,
     limit: usize,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<Paged<T>, HttpProblem> {
-    let seal = CursorSeal::of(&api.node, seen)?;
+    let seal = CursorSeal::of(&api.node, scope.regions())?;
     let cursor = match (parameters.get("cursor"), &seal) {
         (Some(sealed), Some(seal)) => Some(seal.open(sealed)?),
         (cursor, _) => cursor.map(str::to_owned),
@@ -44,7 +43,7 @@ pub(crate) async fn page<T: Send + 'static>(
         cursor,
         limit,
     };
-    let page = history::page(&api.node, request, pick).await?;
+    let page = history::page(&api.node, scope, request, pick).await?;
     let shown = |cursor: String| match &seal {
         Some(seal) => seal.seal(&cursor),
         None => cursor,

@@ -32,6 +32,7 @@ impl CursorSeal {
             return Ok(None);
         }
         let meta = node.cluster.meta.lock();
+        #[expect(clippy::disallowed_methods, reason = "the key is in no answer")]
         let key = meta.facts().get(facts::CURSOR_KEY).unwrap_or_default();
         let key = UnboundKey::new(&CHACHA20_POLY1305, key).map_err(|_| {
             HttpProblem::unavailable("this node has no key for cursors yet: try again later")

@@ -35,7 +35,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
 #[derive(Debug)]
 pub(crate) struct Parameters(Vec<(String, String)>);
 
-/// The parameters of a route that release 4864ffe answered with any parameters: it ignores unknown
+/// The parameters of a route that release 0.1 answered with any parameters: it ignores unknown
 /// ones.
 pub(crate) struct Lenient(pub(crate) Parameters);
 

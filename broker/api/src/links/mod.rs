@@ -115,7 +115,7 @@ pub(crate) async fn add(
 ) -> Result<(StatusCode, Extension<AuditedObject>, Json<NewCustomerLink>), HttpProblem> {
     let mut wanted: CustomerLinkRequest = request::object(&read_body(body, BODY_BYTES_MAX).await?)?;
     if let Some(fence) = &mut wanted.fence {
-        *fence = fences::whole_id(&api.node, caller.scope().regions(), fence);
+        *fence = fences::whole_id(&api.node, caller.scope(), fence);
     }
     let AddedLink { link, token } = links::add(&api.node, caller.scope(), wanted).await?;
     let base = api.page_servers.config.customer_url.as_deref();

@@ -295,6 +295,7 @@ fn client_ids(
     // connections.
     if !is_slow && !node.cluster.is_alone() {
         for shard in node.shards.iter() {
+            #[expect(clippy::disallowed_methods, reason = "it reads only sessions")]
             let Some(state) = shard.replica() else {
                 continue;
             };

@@ -41,6 +41,7 @@ impl ConsumerLag {
 pub(super) fn for_each(node: &Node, mut visit: impl FnMut(&StoredSession, ConsumerLag)) {
     let now_ms = node.broker.dispatch.clocks.message_ms();
     for shard in node.shards.iter() {
+        #[expect(clippy::disallowed_methods, reason = "it reads only sessions")]
         let Some(state) = shard.replica() else {
             continue;
         };

@@ -153,7 +153,9 @@ fn all_metrics(api: &Api) -> String {
     measure_standby(node);
     let lines_dropped = log_queue::stderr().map_or(0, LogQueue::dropped);
     metrics::counter!("meridian_log_lines_dropped_total").absolute(lines_dropped);
-    metrics::gauge!("meridian_fences").set(node.cluster.meta.lock().fences().len() as f64);
+    #[expect(clippy::disallowed_methods, reason = "no tenant gets this metric")]
+    let fences = node.cluster.meta.lock().fences().len();
+    metrics::gauge!("meridian_fences").set(fences as f64);
     let passwords = node.broker.auth.verified().count();
     metrics::gauge!("meridian_passwords_remembered").set(passwords as f64);
     measure_disk(node);

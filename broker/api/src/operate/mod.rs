@@ -220,11 +220,7 @@ pub(crate) async fn kick(
     ),
 )]
 pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> {
-    Json(shown_config::config_for(
-        &api,
-        caller.scope(),
-        caller.grant.role,
-    ))
+    Json(shown_config::config_for(&api, caller.scope(), caller.role))
 }
 
 #[derive(Serialize, ToSchema)]

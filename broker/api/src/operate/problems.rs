@@ -37,7 +37,7 @@ pub(crate) async fn list(State(api): ApiState, caller: Caller) -> Json<ClusterPr
     nodes.sort_by_key(|node| node.id);
     let shards = shard_answers(&api).await;
     let shards = Vec::from_iter(shards.into_iter().map(|(_, shard)| shard));
-    let (sinks, warnings) = if shown_config::sees_all(caller.scope(), caller.grant.role) {
+    let (sinks, warnings) = if shown_config::sees_all(caller.scope(), caller.role) {
         let sinks = api.sinks.status().into_iter().map(SinkCondition::from);
         (sinks.collect(), shown_config::warnings(&api))
     } else {

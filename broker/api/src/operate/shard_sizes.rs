@@ -12,6 +12,10 @@ pub(super) struct ShardSizes {
 }
 
 impl ShardSizes {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "only the provider gets these counts"
+    )]
     pub(super) fn of(shard: &Shard) -> ShardSizes {
         if let Some(state) = shard.replica() {
             return ShardSizes {

@@ -118,7 +118,7 @@ pub(crate) async fn trace(
     let seconds = read_seconds(&parameters)?;
     let duration = Duration::from_secs(seconds);
     let reader = TraceReader::begin(Arc::clone(&api), caller.scope(), asked, duration).await?;
-    let lapsed = proof.lapsed(api, caller.grant);
+    let lapsed = proof.lapsed(api, caller);
     let lines = stream::unfold(reader, TraceReader::next).take_until(lapsed);
     let body = Body::from_stream(lines);
     let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];

@@ -215,6 +215,10 @@ fn owner_of<'a>(records: &'a TenantRecords, region: &str) -> Option<&'a str> {
 }
 
 fn fence_count(node: &Node, tenant: &Tenant) -> usize {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "it counts the ids of one tenant, in any region"
+    )]
     let fences = node.cluster.meta.lock().fences().clone();
     let own = fences.iter().filter(|fence| tenant.owns_id(fence.id()));
     own.count()

@@ -82,7 +82,7 @@ pub(crate) async fn list(
     access: AccountAccess,
     parameters: Parameters,
 ) -> Result<Json<TenantPage>, HttpProblem> {
-    let tenants = match &access.tenant {
+    let tenants = match access.scope().tenant() {
         Some(own) => vec![Arc::clone(own)],
         None => access.accounts().tenants(),
     };
@@ -133,7 +133,7 @@ pub(crate) async fn put(
     if access.accounts().tenant(&name).is_none() {
         // The keys of devices change for good, so a wrong request must fail before that.
         save(true).await?;
-        separate_tenant_devices(&access.api.node).await?;
+        separate_tenant_devices(&access.api.node, access.scope()).await?;
     }
     let tenant = shown(&save(false).await?);
     let is_open = access.api.node.broker.auth.allows_anonymous();
@@ -149,7 +149,11 @@ async fn save(
 ) -> Result<Tenant, HttpProblem> {
     let is_new = access.accounts().tenant(&name).is_none();
     let node = &access.api.node;
-    let has_namesake = is_new && !adopts && device_in(node, Some(&name)).await?.is_some();
+    let has_namesake = is_new
+        && !adopts
+        && device_in(node, access.scope(), Some(&name))
+            .await?
+            .is_some();
     let change = move |access: &AccountAccess| {
         let (mut plan, tenant) = wanted.plan(access, &name, (adopts, has_namesake))?;
         plan.is_trial = is_trial;

@@ -150,12 +150,19 @@ fn read(
     if from > to {
         return Err(HttpProblem::invalid("from", format!("is after {to}")));
     }
-    let is_visible = (caller.tenant.as_ref()).is_none_or(|own| *own.name == *tenant);
+    let is_visible = caller
+        .scope()
+        .tenant()
+        .is_none_or(|own| *own.name == *tenant);
     if !is_visible || api.node.broker.auth.cluster().tenant(&tenant).is_none() {
         let detail = format!("there is no tenant {tenant}");
         return Err(HttpProblem::not_found(detail));
     }
     let wanted = day_of(from)..=day_of(to);
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the caller may know this tenant, as checked above"
+    )]
     let by_day = tenant_bill::usage_by_day(api.node.cluster.meta.lock().facts(), &tenant, wanted);
     let mut total = DailyUsage::default();
     let mut days = Vec::new();

@@ -12,19 +12,13 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use description::VehicleDescription;
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_base::runtime;
-use meridian_fleet::vehicles::fields::{VehicleFault, VehicleField};
-use meridian_fleet::vehicles::implied_region::ImpliedRegions;
-use meridian_fleet::vehicles::seen::SeenVehicles;
-use meridian_fleet::vehicles::store;
+use meridian_fleet::vehicles::edit;
+use meridian_fleet::vehicles::read::{self, KeyedVehicle, VehicleSearch};
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::device_name;
-use meridian_node::catch_up::catch_up;
 use meridian_node::node::Node;
-use meridian_queries::device_list::{is_found_by, is_in_group};
-use meridian_queries::questions::ANSWER_DEVICES_MAX;
-use meridian_shard::vehicles::{self, Vehicle};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -67,11 +61,11 @@ pub(crate) struct VehicleFilter {
     group: Option<String>,
 }
 
-fn shown(key: &str, vehicle: &Vehicle) -> VehicleAnswer {
+fn shown(found: &KeyedVehicle) -> VehicleAnswer {
     VehicleAnswer {
-        device: device_name(key).to_owned(),
-        region: vehicle.region.clone(),
-        description: vehicle.into(),
+        device: device_name(&found.key).to_owned(),
+        region: found.vehicle.region.clone(),
+        description: VehicleDescription::from(&*found.vehicle),
     }
 }
 
@@ -93,15 +87,13 @@ pub(crate) async fn list(
     headers: HeaderMap,
     parameters: Parameters,
 ) -> Result<Response, HttpProblem> {
-    // The vehicles of a region also change when devices move.
-    let sees_all = caller.regions().names().is_none();
-    let revision = sees_all.then(|| store::all(&api.node).revision());
+    let revision = read::revision(&api.node, caller.scope());
     if let Some(revision) = revision
         && let Some(unchanged) = unchanged(&headers, revision)?
     {
         return Ok(unchanged);
     }
-    let page = find(&api, caller.regions(), &parameters).await?;
+    let page = find(&api, caller.scope(), &parameters).await?;
     let answer = runtime::blocking(move || Json(page).into_response()).await;
     Ok(match revision {
         Some(revision) => tagged(answer, revision),
@@ -109,39 +101,27 @@ pub(crate) async fn list(
     })
 }
 
-/// The answer of [`list`] for a caller with these regions.
+/// The answer of [`list`] for a scope.
 pub(crate) async fn find(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: &Scope,
     parameters: &Parameters,
 ) -> Result<VehiclePage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let given = |name| parameters.get(name).map(str::to_owned);
     let (group, after) = (given("group"), given("cursor").unwrap_or_default());
     let text = given("q").unwrap_or_default().to_lowercase();
-    let all = store::all(&api.node);
-    let (mut found, mut next) = (Vec::new(), Some(after));
-    while let Some(after) = next.filter(|_| found.len() <= limit) {
-        let (vehicles, text, group) = (all.clone(), text.clone(), group.clone());
-        let search = move || {
-            let matching = vehicles.after(&after).filter(|(key, vehicle)| {
-                is_in_group(group.as_deref(), Some(vehicle))
-                    && is_found_by(&text, device_name(key), Some(vehicle))
-            });
-            let keys = matching.map(|(key, _)| key.to_owned());
-            Vec::from_iter(keys.take(ANSWER_DEVICES_MAX))
-        };
-        let mut keys = runtime::blocking(search).await;
-        next = keys.get(ANSWER_DEVICES_MAX - 1).cloned();
-        let seen = SeenVehicles::read(&api.node, regions, keys.clone()).await?;
-        keys.retain(|key| all.get(key).is_some_and(|vehicle| seen.has(key, vehicle)));
-        found.extend(keys);
-    }
+    let search = VehicleSearch {
+        text,
+        group,
+        after,
+        count: limit + 1,
+    };
+    let found = read::list(&api.node, scope, search).await?;
     let show = move || {
-        let cursor = found.get(limit).and(found.get(limit - 1)).cloned();
-        let page = found.iter().take(limit);
-        let data = page.filter_map(|key| Some(shown(key, all.get(key)?)));
-        Paged::new(data.collect(), cursor)
+        let last = found.get(limit).and(found.get(limit - 1));
+        let data = found.iter().take(limit).map(shown);
+        Paged::new(data.collect(), last.map(|last| last.key.clone()))
     };
     Ok(runtime::blocking(show).await)
 }
@@ -161,24 +141,19 @@ pub(crate) async fn get(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<VehicleAnswer>, HttpProblem> {
-    let found = find_one(&api.node, caller.regions(), &device, &parameters);
+    let found = find_one(&api.node, caller.scope(), &device, &parameters);
     found.await.map(Json)
 }
 
-/// The answer of [`get`] for a caller with these regions.
+/// The answer of [`get`] for a scope.
 pub(crate) async fn find_one(
     node: &Node,
-    regions: &VisibleRegions,
+    scope: &Scope,
     device: &str,
     parameters: &Parameters,
 ) -> Result<VehicleAnswer, HttpProblem> {
-    let (key, _) = key_and_region(node, regions, device, parameters).await?;
-    let seen = SeenVehicles::read(node, regions, vec![key.clone()]).await?;
-    let all = store::all(node);
-    let found = all.get(&key);
-    let found = found.filter(|vehicle| seen.has(&key, vehicle));
-    let found = found.map(|vehicle| shown(&key, vehicle));
-    found.ok_or_else(|| HttpProblem::not_found(format!("device {device} has no vehicle")))
+    let found = read::get(node, scope, device, parameters.get("region")).await?;
+    Ok(shown(&found))
 }
 
 /// Set the description of a vehicle.
@@ -203,28 +178,10 @@ pub(crate) async fn put(
     parameters: Parameters,
     body: Body,
 ) -> Result<Json<VehicleAnswer>, HttpProblem> {
-    let (node, regions) = (&*api.node, caller.regions());
     let description: VehicleDescription = request::object(&read_body(body, BODY_MAX).await?)?;
-    let (key, region) = key_and_region(node, regions, &device, &parameters).await?;
-    let mut vehicle = Vehicle::default();
-    for (field, text) in description.into_values() {
-        let value = checked(field, &text, format!("/{}", field.as_str()))?;
-        if let Some(place) = field.in_vehicle(&mut vehicle) {
-            *place = value;
-        }
-    }
-    catch_up(node).await?;
-    let seen = SeenVehicles::read(node, regions, vec![key.clone()]).await?;
-    let former = store::all(node).get(&key).cloned();
-    vehicle.region = region.or_else(|| former.as_ref()?.region.clone());
-    let is_seen = |vehicle: &Vehicle| seen.has(&key, vehicle);
-    if !former.as_deref().is_none_or(is_seen) || !is_seen(&vehicle) {
-        let fault = VehicleFault::OtherRegion;
-        return Err(HttpProblem::forbidden(format!("device {device} {fault}")));
-    }
-    let changes = vec![vehicles::change(key.clone(), Some(&vehicle))];
-    store::change(node, caller.tenant.as_deref(), changes).await?;
-    Ok(Json(shown(&key, &vehicle)))
+    let (region, values) = (parameters.get("region"), description.into_values());
+    let stored = edit::put(&api.node, caller.scope(), &device, region, values).await?;
+    Ok(Json(shown(&stored)))
 }
 
 /// Remove the description of a vehicle. The device and its history stay.
@@ -241,43 +198,6 @@ pub(crate) async fn remove(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
-    catch_up(&api.node).await?;
-    find_one(&api.node, caller.regions(), &device, &parameters).await?;
-    let (key, _) = key_and_region(&api.node, caller.regions(), &device, &parameters).await?;
-    store::change(
-        &api.node,
-        caller.tenant.as_deref(),
-        vec![vehicles::change(key, None)],
-    )
-    .await?;
+    edit::remove(&api.node, caller.scope(), &device, parameters.get("region")).await?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// The key of the device that a request names, and its region, given or implied.
-async fn key_and_region(
-    node: &Node,
-    seen: &VisibleRegions,
-    device: &str,
-    parameters: &Parameters,
-) -> Result<(String, Option<String>), HttpProblem> {
-    let device = checked(VehicleField::Device, device, "device".to_owned())?.unwrap_or_default();
-    let region = parameters.get("region").unwrap_or_default();
-    let mut region = checked(VehicleField::Region, region, "region".to_owned())?;
-    if region.is_none() {
-        let implied = ImpliedRegions::new(node, seen);
-        let devices = SeenVehicles::read(node, seen, implied.keys_of(&device)).await?;
-        region = implied.of(&device, &devices);
-    }
-    let keys = node.cluster.agreed.device_keys();
-    if keys.by_region && region.is_none() {
-        let detail = "is required, because geo.device_scope is \"region\"";
-        return Err(HttpProblem::invalid("region", detail));
-    }
-    let key = keys.key(region.as_deref().unwrap_or_default(), &device);
-    Ok((key.into_owned(), region))
-}
-
-fn checked(field: VehicleField, text: &str, place: String) -> Result<Option<String>, HttpProblem> {
-    let refuse = |fault| HttpProblem::invalid(place, format!("{} {fault}", field.as_str()));
-    field.read(text).map_err(refuse)
 }

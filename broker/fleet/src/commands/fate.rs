@@ -82,7 +82,7 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> 
             at_ms,
         } => {
             let key = node.cluster.agreed.device_keys().key(region, device);
-            let view = view(node, &key).await?;
+            let view = view(node, Scope::cluster(), &key).await?;
             let is_in_region = view.is_some_and(|view| view.region == *region);
             let mut commands = node.records(Scope::cluster(), |all| of_device(all, &key));
             // The command may have been sent again while this receipt waited.

@@ -8,13 +8,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_auth::{ClusterAccounts, Scope, Tenant};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_core::shards::CommandRefusal;
 use meridian_geo_engine::{Fence, GROUP_MEMBERS, GroupMembers, JsonMembers};
 use meridian_node::catch_up::{NoMetaLeader, catch_up};
 use meridian_node::node::Node;
+use meridian_queries::device_keys::has_device;
 use meridian_raft::long_work;
 use meridian_shard::vehicles::Vehicles;
 use meridian_shard::{FenceStore, MemoryStore, log};
@@ -22,7 +23,7 @@ use prost::Message as _;
 use serde_json::json;
 
 use super::limits::{FenceLimitError, check_limits, check_size};
-use super::owners::{self, has_device, owner};
+use super::owners::owner;
 
 const PROPERTY: &str = "vehicle_groups";
 /// Warnings of one answer.
@@ -30,8 +31,6 @@ const WARNINGS_MAX: usize = 20;
 /// How often an update is tried while other changes of the fences come first.
 const ATTEMPTS_MAX: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How often the leader of the meta group looks for fences that a request has left outdated.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why fences did not get the members of their groups.
 #[derive(Debug, thiserror::Error)]
@@ -121,10 +120,10 @@ fn groups_of(record: &log::FenceRecord) -> Option<Vec<String>> {
 }
 
 /// Writes the members of their groups into the fences of a request. Returns warnings of groups
-/// without vehicles, and of values without effect. `author`: the tenant of the caller.
+/// without vehicles, and of values without effect.
 pub async fn add_members(
     node: &Node,
-    author: Option<&Tenant>,
+    scope: &Scope,
     wanted: &mut log::PutFences,
 ) -> Result<Vec<String>, GroupMembersError> {
     let (mut of_groups, mut warnings) = (Vec::new(), BTreeSet::new());
@@ -158,7 +157,7 @@ pub async fn add_members(
                 let fence = accounts.has_tenants().then(parse).flatten();
                 let owner = fence.and_then(|fence| owner(accounts, &fence));
                 // The change is not checked yet, and a trial never is.
-                let tenant = author.or(owner.as_deref());
+                let tenant = scope.tenant().or(owner.as_ref()).map(|tenant| &**tenant);
                 let empty = (groups.iter()).filter(|one| by_group.keys(one, tenant).is_empty());
                 warnings.extend(empty.map(|one| format!("no vehicle is in the group {one:?}")));
                 let members = by_group.members(groups, tenant);
@@ -244,16 +243,20 @@ fn outdated(
     }))
 }
 
+/// [`outdated`] for the present fences and vehicles.
+pub(super) async fn pending_change(node: &Node) -> Result<Option<log::PutFences>, FenceLimitError> {
+    let (fences, vehicles) = {
+        let meta = node.cluster.meta.lock();
+        (meta.fences().clone(), meta.vehicles().clone())
+    };
+    let accounts = Arc::clone(node.broker.auth.cluster());
+    runtime::blocking(move || outdated(&fences, &vehicles, &accounts)).await
+}
+
 /// Gives each fence the present members of its groups. Returns when all shards have them.
 pub(crate) async fn update(node: &Node) -> Result<(), GroupMembersError> {
     for _ in 0..ATTEMPTS_MAX {
-        let (fences, vehicles) = {
-            let meta = node.cluster.meta.lock();
-            (meta.fences().clone(), meta.vehicles().clone())
-        };
-        let accounts = Arc::clone(node.broker.auth.cluster());
-        let change = runtime::blocking(move || outdated(&fences, &vehicles, &accounts)).await;
-        let Some(change) = change? else {
+        let Some(change) = pending_change(node).await? else {
             return Ok(());
         };
         let changed = node.cluster.groups.change_fences(change).await;
@@ -263,53 +266,6 @@ pub(crate) async fn update(node: &Node) -> Result<(), GroupMembersError> {
         runtime::sleep(RETRY_DELAY).await;
     }
     Err(GroupMembersError::Overtaken)
-}
-
-/// Gives each fence for all regions of a tenant the present ones. If this fails, the next call
-/// finds the same fences.
-async fn update_regions(node: &Node) {
-    let accounts = Arc::clone(node.broker.auth.cluster());
-    if !accounts.has_tenants() || !accounts.is_current() {
-        return;
-    }
-    let fences = node.cluster.meta.lock().fences().clone();
-    let change = runtime::blocking(move || owners::outdated(&accounts, &fences)).await;
-    if let Some(change) = change
-        && let Err(error) = node.cluster.groups.change_fences(change).await
-    {
-        tracing::warn!(%error, "Could not update the regions in the fences of tenants");
-    }
-}
-
-/// Updates the fences while this node leads the meta group. A node may fail between a change of
-/// the vehicles and that of the fences, and two requests may overtake each other.
-pub(crate) async fn keep_updated(node: Arc<Node>) {
-    let revisions = || {
-        let meta = node.cluster.meta.lock();
-        (meta.fences().revision, meta.vehicles().revision())
-    };
-    let (mut checked, mut warned) = (None, None);
-    loop {
-        let before = revisions();
-        runtime::sleep(REPAIR_INTERVAL).await;
-        if !node.cluster.meta.group().is_leader() {
-            continue;
-        }
-        update_regions(&node).await;
-        // A change that was just made is still in the hands of its request.
-        let is_due = checked != Some(before) && revisions().1 == before.1;
-        if !is_due {
-            continue;
-        }
-        match update(&node).await {
-            Ok(()) => checked = Some(before),
-            Err(error) if warned.replace(before) != Some(before) => {
-                tracing::warn!(%error, "Could not update the members of groups in fences");
-            }
-            // It is in the log already.
-            Err(_) => {}
-        }
-    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub mod groups;
 pub mod limits;
 pub mod owners;
+mod repair;
 
 use std::sync::Arc;
 
@@ -10,5 +11,5 @@ use meridian_node::node::Node;
 
 /// Keeps the members and the regions in the fences up to date, until the node stops.
 pub fn start(node: &Arc<Node>) {
-    node.spawn(groups::keep_updated(Arc::clone(node)));
+    node.start_duty(repair::FenceRepair::new(Arc::clone(node)));
 }

@@ -38,12 +38,6 @@ pub(super) fn owner(accounts: &ClusterAccounts, fence: &Fence) -> Option<Arc<Ten
     tenant.filter(|tenant| belongs_to(fence, tenant))
 }
 
-/// Whether the device with this key is one of `tenant`.
-pub fn has_device(tenant: &Tenant, key: &str) -> bool {
-    let prefix = key.split_once('/').map(|(prefix, _)| prefix);
-    prefix.is_some_and(|prefix| prefix == &*tenant.name || tenant.has_region(prefix))
-}
-
 /// The `regions` of a stored fence that applies to all regions of `tenant`.
 fn all_regions(tenant: &Tenant) -> Vec<String> {
     let plain = tenant.regions.iter().filter(|region| !region.contains(':'));

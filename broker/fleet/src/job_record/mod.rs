@@ -82,6 +82,11 @@ impl TableRecord for JobRecord {
 }
 
 impl JobRecord {
+    /// The scope in which it finds its devices: the regions that it was given at its beginning.
+    pub(crate) fn scope(&self) -> Scope {
+        Scope::of_owner(None, &self.regions)
+    }
+
     /// The jobs that send commands, oldest first.
     pub(crate) fn running(node: &Node) -> Vec<Arc<Self>> {
         let mut jobs = node.table::<Self>(Scope::cluster()).list();

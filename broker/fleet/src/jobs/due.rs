@@ -36,7 +36,7 @@ pub(super) fn command(
         JobCondition::Parked => view.stopped,
         JobCondition::Moving => !view.stopped,
         JobCondition::Inside => (job.target.as_ref())
-            .and_then(|target| TargetSearch::new(node, target, &job.regions))
+            .and_then(|target| TargetSearch::new(node, target, job.scope()))
             .is_some_and(|search| search.has(device, states)),
     };
     let sent_ts = node.broker.dispatch.clocks.message_ms();

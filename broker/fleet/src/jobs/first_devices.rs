@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_node::node::Node;
 use meridian_queries::device_keys::{DeviceKeyError, KeySearch};
 use meridian_queries::device_states::DeviceStates;
-use meridian_queries::fences::is_seen;
+use meridian_queries::fences::VisibleFences;
 use meridian_queries::questions::QueryFailure;
 
 use super::roster::{DEVICES_MAX, ID_BYTES_MAX};
@@ -61,21 +61,19 @@ impl OperationError for JobDevicesError {
     }
 }
 
-/// The keys of the devices of `regions` that are in the target now, sorted.
+/// The keys of the devices of `scope` that are in the target now, sorted.
 pub(super) async fn in_target(
     node: &Node,
-    regions: &VisibleRegions,
+    scope: &Scope,
     target: &JobTarget,
 ) -> Result<Vec<String>, JobDevicesError> {
-    if let Some(id) = &target.fence {
-        let meta = node.cluster.meta.lock();
-        let fence = meta.fences().get(id);
-        // The answer must not tell that a fence of other regions exists.
-        if !fence.is_some_and(|(_, fence)| is_seen(fence, regions)) {
-            return Err(JobDevicesError::UnknownFence { id: id.clone() });
-        }
+    if let Some(id) = &target.fence
+        && VisibleFences::read(node, scope).get(id).is_none()
+    {
+        return Err(JobDevicesError::UnknownFence { id: id.clone() });
     }
-    let search = TargetSearch::new(node, target, regions).ok_or(JobDevicesError::RemovedFence)?;
+    let search =
+        TargetSearch::new(node, target, scope.clone()).ok_or(JobDevicesError::RemovedFence)?;
     let has_short_id = |key: &str| key.len() <= ID_BYTES_MAX;
     let is_any = |_: &str, _: &DeviceStates| true;
     let found = search.find(DEVICES_MAX + 1, has_short_id, is_any).await?;
@@ -85,16 +83,16 @@ pub(super) async fn in_target(
     }
 }
 
-/// The keys of the devices with these names in `regions`, sorted.
+/// The keys of the devices with these names in `scope`, sorted.
 pub(super) async fn listed(
     node: &Node,
-    regions: &VisibleRegions,
+    scope: &Scope,
     names: &[String],
 ) -> Result<Vec<String>, JobDevicesError> {
     if names.len() > DEVICES_MAX {
         return Err(JobDevicesError::TooMany { field: "/devices" });
     }
-    let search = KeySearch::new(node, regions, None).await?;
+    let search = KeySearch::new(node, scope, None).await?;
     let (mut keys, mut states) = (BTreeSet::new(), DeviceStates::default());
     for (at, device) in names.iter().enumerate() {
         if at.is_multiple_of(LOOKUPS_MAX) {
@@ -102,10 +100,10 @@ pub(super) async fn listed(
             for name in names[at..].iter().take(LOOKUPS_MAX) {
                 possible.extend(search.possible(name));
             }
-            states = DeviceStates::read(node, &possible).await?;
+            states = DeviceStates::read(node, scope, &possible).await?;
         }
         let found = search.key(device, &states).and_then(|key| {
-            let view = states.view(&key).filter(|view| regions.has(&view.region));
+            let view = states.view(&key);
             view.map(|_| key)
                 .ok_or_else(|| DeviceKeyError::Unknown(device.clone()))
         });

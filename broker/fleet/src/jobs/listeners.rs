@@ -79,7 +79,7 @@ async fn own_listeners(node: &Node) -> Result<JobListeners, QueryFailure> {
     jobs.retain(|job| job.wait_for_connection);
     for job in &jobs {
         for devices in due::waiting(node, job).chunks(ANSWER_DEVICES_MAX) {
-            let states = DeviceStates::read(node, devices).await?;
+            let states = DeviceStates::read(node, &job.scope(), devices).await?;
             for device in devices {
                 let id = id_in_job(&job.id, device);
                 let command = due::command(node, job, device, &states);

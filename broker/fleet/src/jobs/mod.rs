@@ -23,8 +23,6 @@ use std::sync::Arc;
 
 pub use first_devices::JobDevicesError;
 use meridian_node::node::Node;
-use meridian_proto::cluster::v1;
-use meridian_queries::questions;
 pub use operations::{JobError, add, cancel, get, list};
 pub use request::{NewJob, NewJobError};
 pub use room::JobRoomError;
@@ -33,7 +31,6 @@ pub use crate::job_record::{JobCondition, JobRecord, JobState, JobTarget, JobTar
 
 /// Starts this node's part of the jobs.
 pub fn start(node: &Arc<Node>) {
-    questions::register::<v1::JobIdsQuery>(node);
     node.spawn(listeners::report(Arc::clone(node)));
     node.start_duty(runner::JobRunner::new(Arc::clone(node)));
 }

@@ -102,8 +102,8 @@ pub async fn add(
         });
     }
     let devices = match &job.target {
-        Some(target) => first_devices::in_target(node, &job.regions, target).await?,
-        None => first_devices::listed(node, &job.regions, &new.devices.unwrap_or_default()).await?,
+        Some(target) => first_devices::in_target(node, &job.scope(), target).await?,
+        None => first_devices::listed(node, &job.scope(), &new.devices.unwrap_or_default()).await?,
     };
     let all = node.table::<JobRecord>(Scope::cluster());
     for id in room::displaced(sizes(node), job.tenant.as_deref(), devices.len())? {

@@ -125,7 +125,7 @@ impl<'a> JobRound<'a> {
             .target
             .as_ref()
             .filter(|_| job.include_later && job.is_running());
-        let Some(search) = target.and_then(|target| TargetSearch::new(node, target, &job.regions))
+        let Some(search) = target.and_then(|target| TargetSearch::new(node, target, job.scope()))
         else {
             return Ok(());
         };
@@ -161,7 +161,7 @@ impl<'a> JobRound<'a> {
         waiting
             .retain(|one| !job.wait_for_connection || connected.contains(&id_in_job(&job.id, one)));
         'round: for devices in waiting.chunks(ANSWER_DEVICES_MAX) {
-            let states = DeviceStates::read(self.turn.node, devices).await?;
+            let states = DeviceStates::read(self.turn.node, &job.scope(), devices).await?;
             for device in devices {
                 if self.sent == SENDS_MAX || self.sent > 0 && runtime::now() > until {
                     break 'round;
@@ -178,7 +178,7 @@ impl<'a> JobRound<'a> {
     async fn send_if_due(&mut self, job: &JobRecord, device: &str) -> Result<(), JobTurnError> {
         let (node, id) = (self.turn.node, id_in_job(&job.id, device));
         // The device may have changed while the commands before were sent.
-        let states = DeviceStates::of_one(node, device).await?;
+        let states = DeviceStates::of_one(node, &job.scope(), device).await?;
         let Some(mut command) = self.due(job, device, &states) else {
             return Ok(());
         };

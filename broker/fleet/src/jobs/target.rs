@@ -1,14 +1,13 @@
 //! Finds the devices that are in the target of a job now.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_geo_engine::{Area, Circle, Coordinate, Fence};
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
-use meridian_queries::located::{area_in_query, area_query};
-use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure, ask};
+use meridian_queries::located::candidates_in;
+use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::vehicles::Vehicles;
 
 use crate::job_record::JobTarget;
@@ -17,7 +16,7 @@ use crate::job_record::JobTarget;
 pub(super) struct TargetSearch<'a> {
     node: &'a Node,
     target: &'a JobTarget,
-    regions: &'a VisibleRegions,
+    scope: Scope,
     fence: Option<Arc<Fence>>,
     fences_revision: u64,
     vehicles: Vehicles,
@@ -25,11 +24,7 @@ pub(super) struct TargetSearch<'a> {
 
 impl<'a> TargetSearch<'a> {
     /// Returns `None` if the fence of the target does not exist.
-    pub(super) fn new(
-        node: &'a Node,
-        target: &'a JobTarget,
-        regions: &'a VisibleRegions,
-    ) -> Option<Self> {
+    pub(super) fn new(node: &'a Node, target: &'a JobTarget, scope: Scope) -> Option<Self> {
         let meta = node.cluster.meta.lock();
         let fence = match &target.fence {
             Some(id) => Some(Arc::clone(meta.fences().get(id)?.1)),
@@ -38,7 +33,7 @@ impl<'a> TargetSearch<'a> {
         Some(TargetSearch {
             node,
             target,
-            regions,
+            scope,
             fence,
             fences_revision: meta.fences().revision,
             vehicles: meta.vehicles().clone(),
@@ -60,12 +55,12 @@ impl<'a> TargetSearch<'a> {
         self.target.group.is_none() || self.target.group.as_ref() == group
     }
 
-    /// Whether the device with this key is in the target.
+    /// Whether the device with this key is in the target. The scope of the job has read `states`.
     pub(super) fn has(&self, key: &str, states: &DeviceStates) -> bool {
         self.is_in_group(key)
             && states.position(key).is_some_and(|last| {
                 let contains = |area: Area<'_>| area.contains(&last.region, key, last.fix.at);
-                self.regions.has(&last.region) && self.area().is_none_or(contains)
+                self.area().is_none_or(contains)
             })
     }
 
@@ -84,7 +79,7 @@ impl<'a> TargetSearch<'a> {
             if found.len() >= count {
                 break;
             }
-            let states = DeviceStates::read(self.node, keys).await?;
+            let states = DeviceStates::read(self.node, &self.scope, keys).await?;
             let is_found = |key: &&String| is_ready(key, &states) && self.has(key, &states);
             found.extend(keys.iter().filter(is_found).cloned());
         }
@@ -99,25 +94,10 @@ impl<'a> TargetSearch<'a> {
             let members = all.filter(|(_, vehicle)| vehicle.group == self.target.group);
             return Ok(members.map(|(key, _)| key.to_owned()).collect());
         };
-        let mut keys = BTreeSet::new();
-        for shard in self.node.shards.iter() {
-            // A shard gets a change of the fences after the meta group.
-            let lags = shard.outline().fences_revision() < self.fences_revision;
-            let area = match area {
-                Area::Fence(fence) if lags => Area::Box(fence.envelope()),
-                _ => area,
-            };
-            let mut query = area_query(area_in_query(area), ANSWER_DEVICES_MAX, self.regions);
-            let mut next = Some(String::new());
-            while let Some(after) = next {
-                query.after = after;
-                let list = ask(self.node, shard, &query).await?;
-                let found = list.positions.into_iter().map(|position| position.key);
-                keys.extend(found.filter(|key| self.is_in_group(key)));
-                next = list.more_after;
-                tokio::task::yield_now().await;
-            }
-        }
-        Ok(keys.into_iter().collect())
+        let keys = candidates_in(self.node, &self.scope, area, self.fences_revision).await?;
+        Ok(keys
+            .into_iter()
+            .filter(|key| self.is_in_group(key))
+            .collect())
     }
 }

@@ -18,9 +18,9 @@ use meridian_core::command_receipts::JOB_ID_MARK;
 use meridian_core::router::{RoutedMessage, topic};
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_node::node::Node;
-use meridian_proto::cluster::v1;
+use meridian_queries::job_ids;
 use meridian_queries::located::moving_region;
-use meridian_queries::questions::{QueryFailure, ask, ask_all};
+use meridian_queries::questions::QueryFailure;
 use meridian_shard::log::command::Body;
 use meridian_shard::{META_GROUP, MetaState, Reply, facts, log};
 
@@ -159,10 +159,7 @@ impl<'a> JobTurn<'a> {
         })?;
         let shard = shards.get(shards.map().of_topic(&topic));
         self.announce(shard).await?;
-        let query = v1::JobIdsQuery { id: Some(id) };
-        let answers = ask_all(self.node, &query).await?;
-        let has_id = answers.iter().any(|(_, answer)| !answer.ids.is_empty());
-        if has_id || command.delivered_ts.is_some() {
+        if job_ids::is_held(self.node, id).await? || command.delivered_ts.is_some() {
             return self.confirm(record_id).await;
         }
         let plan = |records: Records<'_>| {
@@ -173,12 +170,11 @@ impl<'a> JobTurn<'a> {
 
     /// Deletes the ids in `shard` whose commands are confirmed or deleted.
     pub(super) async fn release_ids(self, shard: &Shard) -> Result<(), JobTurnError> {
-        let held = ask(self.node, shard, &v1::JobIdsQuery { id: None }).await;
-        let held = held.map_err(|source| JobTurnError::Unread {
+        let held = job_ids::held_in(self.node, shard).await;
+        let mut ids = held.map_err(|source| JobTurnError::Unread {
             shard: shard.name.to_string(),
             source,
         })?;
-        let mut ids = held.ids;
         ids.retain(|id| {
             let key = id.client_id.trim_start_matches(JOB_ID_MARK);
             let read = |records: Records<'_>| unconfirmed(records, id_in_key(key)?);

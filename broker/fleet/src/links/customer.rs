@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_geo_engine::DeviceView;
@@ -57,7 +58,8 @@ pub async fn open(
         wall_ms() < link.until_ms && tenant.is_none_or(|tenant| tenant.is_active())
     });
     let link = link.ok_or(OpenLinkError::Ended)?;
-    let device = device_states::view(node, &link.device_key).await;
+    // An arrival ends the link also in a region that the link does not show.
+    let device = device_states::view(node, Scope::cluster(), &link.device_key).await;
     let device = device.map_err(ArrivalError::Device)?;
     let arrived_ms = ending::arrival_ms(node, searches, &link, device.as_ref()).await?;
     Ok(OpenedLink {

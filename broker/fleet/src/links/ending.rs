@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_geo_engine::{AlertKind, DeviceView};
@@ -86,7 +87,7 @@ async fn first_entry_ms(
             cursor,
             limit: 1,
         };
-        let page = history::page(node, request, pick.clone()).await?;
+        let page = history::page(node, Scope::cluster(), request, pick.clone()).await?;
         match (page.results.first(), page.cursor) {
             (None, Some(next)) => cursor = Some(next),
             (found, _) => return Ok(found.copied()),
@@ -126,7 +127,7 @@ async fn end_if_due(
     if link.fence.is_none() || link.arrived_ms.is_some() {
         return Ok(());
     }
-    let device = device_states::view(node, &link.device_key).await?;
+    let device = device_states::view(node, Scope::cluster(), &link.device_key).await?;
     let arrived_ms = arrival_ms(node, searches, link, device.as_ref()).await?;
     if arrived_ms == link.arrived_ms {
         return Ok(());

@@ -150,10 +150,7 @@ async fn seen(
     for link in links.iter().filter(|link| !scope.has_region(&link.region)) {
         keys.push(link.device_key.clone());
     }
-    let states = DeviceStates::read(node, &keys).await?;
-    let is_there = |device: DeviceView| scope.has_region(&device.region);
-    links.retain(|link| {
-        scope.has_region(&link.region) || states.view(&link.device_key).is_some_and(is_there)
-    });
+    let states = DeviceStates::read(node, scope, &keys).await?;
+    links.retain(|link| scope.has_region(&link.region) || states.view(&link.device_key).is_some());
     Ok(links)
 }

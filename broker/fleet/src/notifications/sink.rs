@@ -53,7 +53,7 @@ impl NotificationSink {
         if rules.is_empty() {
             return Vec::new();
         }
-        let places = PlaceFences::new(meta.lock().fences().clone());
+        let places = PlaceFences::read(&self.node);
         let select = |record: &EventRecord| {
             let alert = match &record.event {
                 Event::Alert(alert) if !places.is_visit(alert) => alert,

@@ -75,7 +75,7 @@ impl PushSink {
     /// The messages for the alerts of a batch.
     fn messages(&self, batch: &[EventRecord]) -> Vec<PushMessage> {
         let now = runtime::now();
-        let places = PlaceFences::new(self.node.cluster.meta.lock().fences().clone());
+        let places = PlaceFences::read(&self.node);
         let raised = |record: &EventRecord| {
             if matches!(&record.event, Event::Alert(alert) if places.is_visit(alert)) {
                 return None;

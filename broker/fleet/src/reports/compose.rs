@@ -2,8 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_node::node::Node;
+use meridian_queries::fences::VisibleFences;
 use meridian_queries::history::stored;
 
 use super::error::ReportError;
@@ -41,13 +43,14 @@ pub(super) async fn compose(
     schedule: &ReportSchedule,
     period: ReportPeriod,
 ) -> Result<OutgoingMail, ReportError> {
-    let histories = histories(node, schedule, period).await?;
-    let fences = node.cluster.meta.lock().fences().clone();
+    let scope = Scope::of_owner(None, &schedule.visible_regions());
+    let histories = histories(node, &scope, schedule, period).await?;
+    let fences = VisibleFences::read(node, &scope);
     let complete_ms = stored::complete_since_ms(node).filter(|ms| *ms > period.since_ms);
     let schedule = schedule.clone();
     let write = move || {
         let words = Wording::new(schedule.language, schedule.units, schedule.zone());
-        let places = PlaceNames::new(&fences, &schedule.visible_regions());
+        let places = PlaceNames::new(&fences);
         let scope = ReportScope {
             period,
             fence: &schedule.fence,

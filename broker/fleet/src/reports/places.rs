@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_auth::VisibleRegions;
 use meridian_geo_engine::{Coordinate, EARTH_RADIUS_M, Fence};
-use meridian_queries::fences::is_seen;
-use meridian_shard::FenceStore;
+use meridian_queries::fences::VisibleFences;
 use serde_json::Value;
 
 /// Latitude and longitude, degrees.
@@ -15,10 +13,8 @@ pub(super) type LatLon = (f64, f64);
 pub(super) struct PlaceNames(Vec<(f64, Arc<Fence>)>);
 
 impl PlaceNames {
-    pub(super) fn new(fences: &FenceStore, regions: &VisibleRegions) -> Self {
-        let seen = fences.records().zip(fences.iter());
-        let seen = seen.filter(|(_, fence)| is_seen(fence, regions));
-        let sized = seen.filter_map(|(record, fence)| {
+    pub(super) fn new(fences: &VisibleFences) -> Self {
+        let sized = fences.iter().filter_map(|(record, fence)| {
             let feature: Value = serde_json::from_str(&record.feature_json).ok()?;
             Some((box_size(&feature)?, Arc::clone(fence)))
         });

@@ -1,21 +1,21 @@
 //! Reads the trips or alerts of a report from the history, as the routes of the API do.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
+use std::ops::ControlFlow;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_geo_engine::{AlertKind, DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
 use meridian_queries::device_list::DeviceSelection;
-use meridian_queries::history::stored;
+use meridian_queries::history::{TimeRange, alerts};
 use meridian_queries::trips;
-use meridian_shard::history::{AlertsOf, DAY_MS, EventPlace, HistoryReader};
+use meridian_shard::history::DAY_MS;
 
 use super::error::ReportError;
 use super::schedule::{ReportKind, ReportPeriod, ReportSchedule};
 use super::tables::VehicleHistory;
 use crate::notifications::{VehicleChoice, known_vehicle};
-use crate::saved::SavedKind as _;
 
 /// Trips or alerts of one report. Its attachment then has about 10 MB, the limit of many servers.
 const ENTRIES_MAX: usize = 100_000;
@@ -23,45 +23,44 @@ const ENTRIES_MAX: usize = 100_000;
 /// The history of each vehicle of a schedule, by the key of the vehicle.
 pub(super) async fn histories(
     node: &Node,
+    scope: &Scope,
     schedule: &ReportSchedule,
     period: ReportPeriod,
 ) -> Result<Vec<VehicleHistory>, ReportError> {
-    let vehicles = vehicles(node, schedule).await?;
+    let vehicles = vehicles(node, scope, schedule).await?;
     let kinds = match schedule.report {
         ReportKind::Visits => [AlertKind::GeofenceEnter, AlertKind::GeofenceExit],
         ReportKind::Speeding => [AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd],
-        _ => return with_trips(node, schedule, period, vehicles).await,
+        _ => return with_trips(node, scope, schedule, period, vehicles).await,
     };
     let keys = node.cluster.agreed.device_keys();
-    let (fence, regions) = (schedule.fence.clone(), schedule.visible_regions());
-    let read = move |history: &HistoryReader<'_>| {
-        let mut found: HashMap<String, Vec<Alert>> = HashMap::new();
-        let mut count = 0;
-        let of = match fence.as_str() {
-            "" => AlertsOf::Fleet,
-            id => AlertsOf::Fence(id),
-        };
-        let [from, to] = [period.since_ms, period.until_ms + 1].map(EventPlace::before);
-        history.alerts(of, &from..&to, false, &mut |alert| {
-            let key = keys.key(&alert.region, &alert.device).into_owned();
-            let is_of_kind = kinds.iter().any(|kind| kind.as_str() == alert.r#type);
-            if is_of_kind && regions.has(&alert.region) && vehicles.contains_key(&key) {
-                found.entry(key).or_default().push(alert);
-                count += 1;
-            }
-            count <= ENTRIES_MAX
-        });
-        let with_alerts = |(key, vehicle): (String, VehicleHistory)| VehicleHistory {
-            alerts: found.remove(&key).unwrap_or_default(),
-            ..vehicle
-        };
-        check_count(count).map(|()| vehicles.into_iter().map(with_alerts).collect())
+    let fence = Some(schedule.fence.clone()).filter(|id| !id.is_empty());
+    let range = TimeRange {
+        since_ms: period.since_ms,
+        until_ms: period.until_ms,
     };
-    stored::read(node, read).await?
+    let mut count = 0;
+    let add = move |vehicles: &mut BTreeMap<String, VehicleHistory>, alert: Alert| {
+        let key = keys.key(&alert.region, &alert.device).into_owned();
+        if kinds.iter().any(|kind| kind.as_str() == alert.r#type)
+            && let Some(vehicle) = vehicles.get_mut(&key)
+        {
+            vehicle.alerts.push(alert);
+            count += 1;
+        }
+        match count {
+            ..=ENTRIES_MAX => ControlFlow::Continue(()),
+            _ => ControlFlow::Break(()),
+        }
+    };
+    let vehicles = alerts::fold(node, scope, fence, range, vehicles, add).await?;
+    check_count(vehicles.values().map(|one| one.alerts.len()).sum())?;
+    Ok(vehicles.into_values().collect())
 }
 
 async fn vehicles(
     node: &Node,
+    scope: &Scope,
     schedule: &ReportSchedule,
 ) -> Result<BTreeMap<String, VehicleHistory>, ReportError> {
     let choice = VehicleChoice {
@@ -90,13 +89,14 @@ async fn vehicles(
             chosen.insert(key, history);
         }
     };
-    let all = DeviceSelection::of_regions(&VisibleRegions::default());
+    let all = DeviceSelection::all(scope);
     all.for_each(node, choose).await?;
     Ok(chosen)
 }
 
 async fn with_trips(
     node: &Node,
+    scope: &Scope,
     schedule: &ReportSchedule,
     period: ReportPeriod,
     vehicles: BTreeMap<String, VehicleHistory>,
@@ -107,11 +107,7 @@ async fn with_trips(
     let (since_ms, until_ms) = (period.since_ms - DAY_MS, period.until_ms + later_ms);
     let (mut histories, mut count) = (Vec::new(), 0);
     for (key, mut vehicle) in vehicles {
-        let regions = schedule.visible_regions();
-        let read = move |history: &HistoryReader<'_>| {
-            trips::stored_trips(history, &key, since_ms..=until_ms, &|its| regions.has(its))
-        };
-        vehicle.trips = stored::read(node, read).await?;
+        vehicle.trips = trips::by_key(node, scope, key, since_ms..=until_ms).await?;
         vehicle.trips.retain(|trip| {
             trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= period.since_ms)
         });

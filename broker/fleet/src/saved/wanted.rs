@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_auth::{Scope, Tenant, VisibleRegions};
 use meridian_base::clock::wall_ms;
 use meridian_node::node::Node;
-use meridian_queries::fences::is_seen;
+use meridian_queries::fences::VisibleFences;
 
 use super::error::{RuleMistake, SavedSettingsError};
 use super::{SavedKind, SavedSettings};
@@ -75,8 +75,8 @@ impl<T: SavedKind> WantedSettings<T> {
 /// The whole id of a fence in the settings of a tenant. The fence need not exist yet.
 pub(crate) fn fence_id(node: &Node, tenant: &Tenant, id: &str) -> String {
     let regions = VisibleRegions::only(tenant.regions.iter().cloned());
-    match node.cluster.meta.lock().fences().get(id) {
-        Some((_, fence)) if is_seen(fence, &regions) => id.to_owned(),
-        _ => tenant.own_id(id),
+    match VisibleFences::read(node, &Scope::of_owner(None, &regions)).get(id) {
+        Some(_) => id.to_owned(),
+        None => tenant.own_id(id),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_node::node::Node;
 use meridian_shard::vehicles::Vehicles;
 
@@ -10,7 +10,7 @@ use super::seen::SeenVehicles;
 use super::store;
 
 /// Finds regions for one caller.
-pub struct ImpliedRegions<'a> {
+pub(super) struct ImpliedRegions<'a> {
     node: &'a Node,
     seen: &'a VisibleRegions,
     vehicles: Vehicles,
@@ -19,8 +19,8 @@ pub struct ImpliedRegions<'a> {
 }
 
 impl<'a> ImpliedRegions<'a> {
-    /// `seen`: the regions that the caller sees.
-    pub fn new(node: &'a Node, seen: &'a VisibleRegions) -> Self {
+    pub(super) fn new(node: &'a Node, scope: &'a Scope) -> Self {
+        let seen = scope.regions();
         let (accounts, keys) = (
             node.broker.auth.cluster(),
             node.cluster.agreed.device_keys(),
@@ -39,7 +39,7 @@ impl<'a> ImpliedRegions<'a> {
     }
 
     /// The keys that a device with this name can have.
-    pub fn keys_of(&self, device: &str) -> Vec<String> {
+    pub(super) fn keys_of(&self, device: &str) -> Vec<String> {
         let keys = self.node.cluster.agreed.device_keys();
         let in_region = |region: &&str| keys.key(region, device).into_owned();
         self.candidates.iter().map(in_region).collect()
@@ -47,7 +47,7 @@ impl<'a> ImpliedRegions<'a> {
 
     /// The only region of the caller, or else that of its only vehicle or device with this name.
     /// `devices` has its [keys](ImpliedRegions::keys_of).
-    pub fn of(&self, device: &str, devices: &SeenVehicles) -> Option<String> {
+    pub(super) fn of(&self, device: &str, devices: &SeenVehicles) -> Option<String> {
         let keys = self.node.cluster.agreed.device_keys();
         let mut found = self.candidates.iter().filter_map(|candidate| {
             let key = keys.key(candidate, device);

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_geo_engine::key_prefix;
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
@@ -11,24 +11,25 @@ use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::vehicles::Vehicle;
 
 /// The regions of a caller, and of some devices.
-pub struct SeenVehicles {
+pub(super) struct SeenVehicles {
     regions: VisibleRegions,
-    /// By key; `None` for a device that has sent nothing.
+    /// By key; `None` for a device that has sent nothing. Devices of other regions are missing.
     reported: HashMap<String, Option<String>>,
 }
 
 impl SeenVehicles {
     /// Reads the regions of the devices with these keys, unless the caller sees all regions.
-    pub async fn read(
+    pub(super) async fn read(
         node: &Node,
-        regions: &VisibleRegions,
+        scope: &Scope,
         mut keys: Vec<String>,
     ) -> Result<Self, QueryFailure> {
+        let regions = scope.regions();
         keep_open_cases(node, regions, &mut keys);
         let mut reported = HashMap::new();
         for keys in keys.chunks(ANSWER_DEVICES_MAX) {
-            let states = DeviceStates::read(node, keys).await?;
-            for key in keys {
+            let states = DeviceStates::read(node, scope, keys).await?;
+            for key in keys.iter().filter(|key| !states.is_hidden(key)) {
                 reported.insert(key.clone(), states.view(key).map(|device| device.region));
             }
         }
@@ -37,7 +38,7 @@ impl SeenVehicles {
     }
 
     /// Whether the caller sees the vehicle of the device `key`. False if that key was not read.
-    pub fn has(&self, key: &str, vehicle: &Vehicle) -> bool {
+    pub(super) fn has(&self, key: &str, vehicle: &Vehicle) -> bool {
         self.regions.names().is_none()
             || self.reported.get(key).is_some_and(|reported| {
                 let region = reported.as_ref().or(vehicle.region.as_ref());

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use meridian_auth::Tenant;
+use meridian_auth::{Scope, Tenant};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
@@ -16,7 +16,7 @@ use crate::fences::groups::{self, GroupMembersError};
 use crate::fences::limits::FenceLimitError;
 
 /// Number of vehicles. Each node has all of them in memory.
-pub const VEHICLES_MAX: usize = 200_000;
+pub(super) const VEHICLES_MAX: usize = 200_000;
 /// Number of vehicles of a tenant, unless its limit of devices is higher.
 const OF_TENANT_MAX: usize = 20_000;
 /// Size of one change, bytes. Nodes send each other at most 64 MiB in one message.
@@ -67,19 +67,18 @@ impl OperationError for VehicleChangeError {
 }
 
 /// All vehicles of this node's replica.
-pub fn all(node: &Node) -> Vehicles {
+pub(super) fn all(node: &Node) -> Vehicles {
     node.cluster.meta.lock().vehicles().clone()
 }
 
 /// Makes all changes, or none. Returns when this node and the fences of groups have them.
-/// `tenant`: that of the caller.
-pub async fn change(
+pub(super) async fn change(
     node: &Node,
-    tenant: Option<&Tenant>,
+    scope: &Scope,
     changes: Vec<log::VehicleChange>,
 ) -> Result<(), VehicleChangeError> {
     let changes = log::ChangeVehicles { changes };
-    let known = all(node);
+    let (known, tenant) = (all(node), scope.tenant());
     if let Some(tenant) = tenant {
         check_share(node, tenant, &known, &changes)?;
     }
@@ -165,5 +164,5 @@ pub async fn erase(node: &Node, keys: &HashSet<String>) -> Result<bool, VehicleC
     if changes.is_empty() {
         return Ok(false);
     }
-    change(node, None, changes).await.map(|()| true)
+    change(node, Scope::cluster(), changes).await.map(|()| true)
 }

@@ -15,21 +15,25 @@ use crate::questions::{end_of_events, unanswered};
 
 /// The events of a shard. Its methods must not be called on a thread that runs tasks.
 #[derive(Clone, Copy)]
-pub struct ShardEventLog<'a> {
-    pub node: &'a Node,
-    pub shard: &'a Shard,
+pub(crate) struct ShardEventLog<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) shard: &'a Shard,
 }
 
 impl ShardEventLog<'_> {
     /// The offsets of the events. The oldest of them may have been deleted.
-    pub fn offsets(self) -> io::Result<Range<Offset>> {
-        let first = self.shard.state.lock().first_offset();
+    pub(crate) fn offsets(self) -> io::Result<Range<Offset>> {
+        let first = self.shard.outline().first_offset();
         let end = Handle::current().block_on(end_of_events(self.node, self.shard));
         Ok(first..end.map_err(io::Error::other)?)
     }
 
     /// Up to `max` events from the offset `from` on, or from the oldest one.
-    pub fn events(self, from: Offset, max: usize) -> io::Result<Vec<(Offset, Arc<log::Event>)>> {
+    pub(crate) fn events(
+        self,
+        from: Offset,
+        max: usize,
+    ) -> io::Result<Vec<(Offset, Arc<log::Event>)>> {
         if self.shard.has_replica() {
             let events = self.shard.events(from, max);
             // The files of a replica that has gone meanwhile look empty.
@@ -61,7 +65,7 @@ impl ShardEventLog<'_> {
     pub(crate) fn clock_ms(self) -> i64 {
         match self.shard.has_replica() {
             true => self.shard.leader.log_ms(),
-            false => self.shard.state.lock().now_ms(),
+            false => self.shard.outline().now_ms(),
         }
     }
 }

@@ -27,7 +27,7 @@ const PAGES_MAX: usize = 40;
 pub(crate) type Pick<T> = dyn Fn(&log::Event) -> Option<(i64, T)>;
 
 /// Runs `read` on a thread that may block, and not on one that serves connections.
-pub async fn from_disk<T: Send + 'static>(
+pub(crate) async fn from_disk<T: Send + 'static>(
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, HistoryQueryError> {
     let done = tokio::task::spawn_blocking(read).await;

@@ -3,12 +3,15 @@
 //!
 //! `request ─► paging ─► stored, or events and newest ─► page`.
 
+pub mod alerts;
 mod error;
-pub mod event_log;
-pub mod events;
-pub mod nearby;
+pub(crate) mod event_log;
+pub(crate) mod events;
+pub mod figures;
+pub(crate) mod nearby;
 mod newest;
 mod paging;
+pub mod past_positions;
 mod request;
 pub mod stored;
 

@@ -12,10 +12,10 @@ use meridian_shard::history::HistoryReader;
 
 use super::HistoryQueryError;
 use crate::history::stored;
-use crate::questions::{LONG_TIMEOUT, ShardQuery, ask_all};
+use crate::questions::{AnswerError, LONG_TIMEOUT, ShardQuery, ask_all};
 
 /// The keys of the devices that may have been in one of these boxes in a range of times.
-pub async fn devices_near(
+pub(crate) async fn devices_near(
     node: &Node,
     times: RangeInclusive<i64>,
     envelopes: Vec<[f64; 4]>,
@@ -38,15 +38,16 @@ impl ShardQuery for v1::PastVisitorsQuery {
     const TIMEOUT: Duration = LONG_TIMEOUT;
     type Answer = v1::NameList;
 
-    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, String> {
+    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, AnswerError> {
         let envelopes: Vec<[f64; 4]> = self.sides.as_chunks().0.to_vec();
         // The open periods first: one that is closed meanwhile has its row by then.
-        let open = (shard.answering_replica()?).open_devices_near(self.until_ms, &envelopes);
+        let open = (shard.replica().ok_or(AnswerError::NoReplica)?)
+            .open_devices_near(self.until_ms, &envelopes);
         let times = self.since_ms..=self.until_ms;
         let closed = read_stored(shard, move |own| {
             HistoryReader(vec![own]).closed_devices_near(times, &envelopes)
         });
-        let mut devices = closed.await.ok_or("it is replacing the shard")?;
+        let mut devices = closed.await.ok_or(AnswerError::Replacing)?;
         devices.extend(open.iter().map(ToString::to_string));
         let names = devices.into_iter().collect();
         Ok(v1::NameList { names })

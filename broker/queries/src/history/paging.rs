@@ -4,6 +4,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use meridian_auth::Scope;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
@@ -11,13 +12,21 @@ use super::event_log::ShardEventLog;
 use super::events::{from_disk, read_page};
 use super::stored::{self, StoredCursor};
 use super::{EventOrder, EventPage, HistoryQueryError, HistoryRequest, newest};
+use crate::covered::covers_event;
 
-/// One page of the results of `pick`, which returns each with the time of its event.
+/// One page of the results of `pick`, which returns each with the time of its event. It gets only
+/// the events that `scope` covers, and the others do not count against the limit.
 pub async fn page<T: Send + 'static>(
     node: &Arc<Node>,
+    scope: &Scope,
     request: HistoryRequest,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<EventPage<T>, HistoryQueryError> {
+    let scope = scope.clone();
+    let pick = move |event: &log::Event| match &event.body {
+        Some(body) if covers_event(&scope, body) => pick(event),
+        _ => None,
+    };
     let HistoryRequest { range, limit, .. } = request;
     let given = request.cursor.as_deref();
     let newest_first = request.order == EventOrder::NewestFirst;
@@ -61,7 +70,7 @@ pub async fn page<T: Send + 'static>(
 fn log_since(node: &Node) -> io::Result<Option<i64>> {
     let mut latest_ms = None;
     for shard in node.shards.iter() {
-        let first = shard.state.lock().first_offset();
+        let first = shard.outline().first_offset();
         if first > Offset(0)
             && let Some((_, event)) = (ShardEventLog { node, shard }).events(first, 1)?.first()
         {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
 use meridian_shard::log;
@@ -105,10 +105,10 @@ impl StoredCursor {
 /// after an upgrade from release 0.2.
 pub fn is_complete(node: &Node) -> bool {
     node.shards.iter().all(|shard| {
-        let state = shard.state.lock();
-        let history = state.history();
+        let outline = shard.outline();
+        let history = outline.history();
         shard.is_known()
-            && history.map_or(state.next_offset().0 == 0, |history| {
+            && history.map_or(outline.next_offset().0 == 0, |history| {
                 history.import_next >= history.import_end
             })
     })
@@ -133,14 +133,14 @@ pub fn complete_since_ms(node: &Node) -> Option<i64> {
     let histories = node
         .shards
         .iter()
-        .filter_map(|shard| shard.state.lock().history());
+        .filter_map(|shard| shard.outline().history());
     histories
         .filter_map(|history| history.complete_since_ms)
         .max()
 }
 
 /// Calls `read` with the history, on a thread that may block.
-pub async fn read<T: Send + 'static>(
+pub(crate) async fn read<T: Send + 'static>(
     node: &Node,
     read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
 ) -> Result<T, HistoryQueryError> {
@@ -149,10 +149,10 @@ pub async fn read<T: Send + 'static>(
     result.map_err(HistoryQueryError::Rows)
 }
 
-/// The keys of the devices with a name, in `region` or in all regions that the caller has `seen`.
+/// The keys of the devices with a name, in `region` or in all regions of `scope`.
 pub async fn keys_of(
     node: &Node,
-    seen: &VisibleRegions,
+    scope: &Scope,
     device: &str,
     region: Option<&str>,
 ) -> Result<Vec<String>, QueryFailure> {
@@ -160,18 +160,22 @@ pub async fn keys_of(
     if keys.are_names() {
         return Ok(vec![device.to_owned()]);
     }
-    let regions = match (region, seen.names()) {
+    let regions = match (region, scope.regions().names()) {
         (Some(region), _) => return Ok(vec![keys.key(region, device).into_owned()]),
         (None, Some(names)) => names.clone(),
         (None, None) => located::regions(node).await?,
     };
     let mut found = BTreeSet::new();
     found.extend((regions.iter()).map(|region| keys.key(region, device).into_owned()));
-    if !keys.by_region && seen.names().is_none() {
+    if !keys.by_region && scope.regions().names().is_none() {
         found.insert(device.to_owned());
     }
     // No tenant can add its points to the track of one of the provider's devices.
-    if found.contains(device) && DeviceStates::of_one(node, device).await?.is_known(device) {
+    if found.contains(device)
+        && DeviceStates::of_one(node, scope, device)
+            .await?
+            .is_known(device)
+    {
         return Ok(vec![device.to_owned()]);
     }
     Ok(found.into_iter().collect())

@@ -3,23 +3,22 @@
 //! `fence file, history ─► **rehearsal** ─► answer`. It changes nothing.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
-use meridian_fleet::fences::owners::has_device;
-use meridian_gateways::http::HttpProblem;
+use meridian_base::runtime;
 use meridian_geo_engine::{Area, Fence, FenceIndex};
 use meridian_node::node::Node;
 use meridian_proto::v1;
-use meridian_queries::history::nearby::devices_near;
-use meridian_queries::history::stored;
 use meridian_shard::history::HistoryReader;
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::scope::FenceScope;
-use crate::http::request::time_ms;
+use crate::device_keys::has_device;
+use crate::history::nearby::devices_near;
+use crate::history::{HistoryQueryError, stored};
 
 /// Alerts that an answer lists.
 const ALERTS_MAX: usize = 10_000;
@@ -30,7 +29,7 @@ const REHEARSAL_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The alerts that fences would have given.
 #[derive(Default, Serialize, ToSchema)]
-pub(crate) struct Rehearsal {
+pub struct Rehearsal {
     /// The beginning of the time, epoch milliseconds.
     since: i64,
     /// Number of the alerts.
@@ -56,30 +55,14 @@ struct RehearsedAlert {
     dwell_ms: Option<i64>,
 }
 
-/// The time in the parameter `since`, which may also be a duration before now.
-pub(crate) fn since_ms(text: &str) -> Result<i64, HttpProblem> {
-    let ago = || {
-        let ago = humantime::parse_duration(text).ok()?;
-        Some(wall_ms().saturating_sub(i64::try_from(ago.as_millis()).ok()?))
-    };
-    let since_ms = time_ms(text).or_else(ago).map(|since_ms| since_ms.max(0));
-    since_ms
-        .filter(|since_ms| *since_ms <= wall_ms())
-        .ok_or_else(|| {
-            let detail =
-                "must be a duration such as 7d, or a past time such as 2026-11-24T08:00:00Z";
-            HttpProblem::invalid("since", detail)
-        })
-}
-
-/// Judges the tracks of the caller's devices by the fences of `change`, from a time on.
-pub(crate) async fn run(
+/// Judges the tracks of the devices of `scope` by the fences of `change`, from a time on.
+pub async fn run(
     node: &Node,
+    scope: &Scope,
     change: &log::PutFences,
     since_ms: i64,
-    scope: FenceScope<'_>,
-) -> Result<Rehearsal, HttpProblem> {
-    let begun = Instant::now();
+) -> Result<Rehearsal, HistoryQueryError> {
+    let begun = runtime::now();
     let records = change.upserts.clone();
     let parse = move |_: &HistoryReader<'_>| {
         // They were validated before.
@@ -93,20 +76,17 @@ pub(crate) async fn run(
     let now_ms = wall_ms();
     let mut devices = devices_near(node, since_ms..=now_ms, envelopes(&fences)).await?;
     // The answer counts the devices that were left out.
-    devices.retain(|key| scope.tenant.is_none_or(|tenant| has_device(tenant, key)));
-    let (settings, regions) = (
-        node.cluster.agreed.settings().in_log(),
-        scope.regions.clone(),
-    );
+    devices.retain(|key| scope.tenant().is_none_or(|tenant| has_device(tenant, key)));
+    let (settings, scope) = (node.cluster.agreed.settings().in_log(), scope.clone());
     let judge = move |history: &HistoryReader<'_>| {
         let mut devices = devices.iter();
         let mut rehearsal = Rehearsal::default();
-        while begun.elapsed() < REHEARSAL_TIMEOUT
+        while runtime::since(begun) < REHEARSAL_TIMEOUT
             && let Some(device) = devices.next()
         {
             let rules = (&settings, Arc::clone(&fences));
             let mut alerts = history.of_device(device).rehearse(rules, since_ms, now_ms);
-            alerts.retain(|alert| regions.has(&alert.region));
+            alerts.retain(|alert| scope.has_region(&alert.region));
             rehearsal.count += alerts.len();
             rehearsal.alerts.extend(alerts.into_iter().map(shown));
             if rehearsal.alerts.len() > 2 * ALERTS_MAX {
@@ -120,7 +100,7 @@ pub(crate) async fn run(
             ..rehearsal
         }
     };
-    Ok(stored::read(node, judge).await?)
+    stored::read(node, judge).await
 }
 
 impl Rehearsal {

@@ -4,22 +4,23 @@
 
 use std::sync::Arc;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_geo_engine::{DeviceView, Fence, FenceIndex, device_name};
 use meridian_node::node::Node;
-use meridian_queries::device_list::DeviceSelection;
-use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
+
+use crate::device_list::DeviceSelection;
+use crate::questions::QueryFailure;
 
 /// Devices that an answer lists.
 const DEVICES_MAX: usize = 1_000;
 
 /// The devices that would enter or leave a fence.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct FenceTrial {
+pub struct FenceTrial {
     /// Number of these devices.
     affected: usize,
     /// At most 1000 of them.
@@ -34,22 +35,22 @@ struct AffectedDevice {
     leaves: Vec<String>,
 }
 
-/// The changes for all devices of `regions` if the fences of `change` were put. Its `removes` are
+/// The changes for all devices of `scope` if the fences of `change` were put. Its `removes` are
 /// sorted.
-pub(crate) async fn compare(
+pub async fn compare(
     node: &Node,
+    scope: &Scope,
     change: log::PutFences,
-    regions: &VisibleRegions,
 ) -> Result<FenceTrial, QueryFailure> {
     let present = node.cluster.meta.lock().fences().clone();
     let index = move || Arc::new(indexes(present.iter().cloned().collect(), &change));
     let indexes = runtime::blocking(index).await;
-    let selection = DeviceSelection::of_regions(regions);
+    let selection = DeviceSelection::all(scope);
     let (mut listed, mut affected) = (Vec::new(), 0usize);
     for shard in node.shards.iter() {
         let mut next = Some(String::new());
         while let Some(after) = next {
-            let part = selection.part(node, shard, (after, ANSWER_DEVICES_MAX));
+            let part = selection.part(node, shard, after);
             let devices;
             (devices, next) = part.await?;
             let indexes = Arc::clone(&indexes);

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use meridian_auth::VisibleRegions;
-use meridian_gateways::http::HttpProblem;
+use meridian_auth::Scope;
 use meridian_geo_engine::{Area, Circle, Fence, Located, distance_m};
 use meridian_node::node::Node;
-use meridian_queries::history::nearby::devices_near;
-use meridian_queries::history::stored;
 use meridian_shard::history::HistoryReader;
+
+use super::nearby::devices_near;
+use super::{HistoryQueryError, stored};
+use crate::located::AreaPart;
 
 /// An [`Area`] that can go to another thread.
 #[derive(Clone)]
-pub(super) enum PastArea {
+pub enum PastArea {
     Box([f64; 4]),
     Circle(Circle),
     Fence(Arc<Fence>),
@@ -29,12 +30,14 @@ impl PastArea {
 }
 
 /// The position of the device with this key at a time.
-pub(super) async fn of_device(
+pub async fn of_device(
     node: &Node,
+    scope: &Scope,
     device: String,
     at_ms: i64,
-) -> Result<Option<Located>, HttpProblem> {
-    Ok(stored::read(node, move |history| located(history, device, at_ms)).await?)
+) -> Result<Option<Located>, HistoryQueryError> {
+    let found = stored::read(node, move |history| located(history, device, at_ms)).await?;
+    Ok(found.filter(|located| scope.has_region(&located.region)))
 }
 
 fn located(history: &HistoryReader<'_>, device: String, at_ms: i64) -> Option<Located> {
@@ -48,24 +51,25 @@ fn located(history: &HistoryReader<'_>, device: String, at_ms: i64) -> Option<Lo
     })
 }
 
-/// The first `count` devices after the key `after` that were in an area at a time, by their keys.
+/// Devices that were in an area at a time, by their keys.
 /// Those in a circle have their distance from its centre.
-pub(super) async fn in_area(
+pub async fn in_area(
     node: &Node,
-    (area, times): (PastArea, std::ops::RangeInclusive<i64>),
-    (after, count): (&str, usize),
-    regions: &VisibleRegions,
-) -> Result<Vec<Located>, HttpProblem> {
-    let at_ms = *times.end();
+    scope: &Scope,
+    area: PastArea,
+    at_ms: i64,
+    part: AreaPart<'_>,
+) -> Result<Vec<Located>, HistoryQueryError> {
+    let (times, count) = (part.since_ms..=at_ms, part.count);
     let mut devices = devices_near(node, at_ms..=at_ms, area.area().envelopes()).await?;
-    devices.retain(|device| **device > *after);
-    let regions = regions.clone();
+    devices.retain(|device| **device > *part.after);
+    let scope = scope.clone();
     let find = move |history: &HistoryReader<'_>| {
         let found = devices
             .into_iter()
             .filter_map(|device| located(history, device, at_ms));
         let inside = found.filter(|one| {
-            regions.has(&one.region)
+            scope.has_region(&one.region)
                 && times.contains(&one.fix.ts_ms)
                 && area.area().contains(&one.region, &one.device, one.fix.at)
         });
@@ -77,5 +81,5 @@ pub(super) async fn in_area(
         };
         inside.take(count).map(with_distance).collect()
     };
-    Ok(stored::read(node, find).await?)
+    stored::read(node, find).await
 }

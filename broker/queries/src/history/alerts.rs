@@ -1,0 +1,98 @@
+//! Reads past alerts without pages: one by its id, or all of a range of times.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use meridian_auth::Scope;
+use meridian_node::node::Node;
+use meridian_proto::v1;
+use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
+use meridian_shard::{Offset, log};
+
+use super::event_log::ShardEventLog;
+use super::{HistoryQueryError, TimeRange, events, stored};
+
+/// The shard and the offset in the id of an event.
+pub fn place_in_id(event_id: &str) -> Option<(&str, Offset)> {
+    let (shard, offset) = event_id.rsplit_once('-')?;
+    Some((shard, Offset(offset.parse().ok()?)))
+}
+
+/// The alert with this id, from the history, or else from the event log.
+pub async fn by_id(
+    node: &Arc<Node>,
+    scope: &Scope,
+    event_id: &str,
+) -> Result<Option<v1::Alert>, HistoryQueryError> {
+    let is_ready = stored::is_ready(node).await?;
+    let Some((shard, offset)) = place_in_id(event_id) else {
+        return Ok(None);
+    };
+    let has_id = |alert: &v1::Alert| alert.event_id == event_id;
+    let mut found = None;
+    if is_ready {
+        let shard = shard.to_owned();
+        let read = stored::read(node, move |history| history.alert(&shard, offset.0));
+        found = read.await?.filter(has_id);
+    }
+    if found.is_none() {
+        let (node, shard) = (Arc::clone(node), shard.to_owned());
+        let read = events::from_disk(move || logged(&node, &shard, offset));
+        found = read.await?.filter(has_id);
+    }
+    Ok(found.filter(|alert| scope.has_region(&alert.region)))
+}
+
+fn logged(node: &Node, shard: &str, offset: Offset) -> io::Result<Option<v1::Alert>> {
+    let Some(shard) = node.shards.named(shard) else {
+        return Ok(None);
+    };
+    let log = ShardEventLog { node, shard };
+    if !log.offsets()?.contains(&offset) {
+        return Ok(None);
+    }
+    let events = log.events(offset, 1)?;
+    Ok(events.first().and_then(|(_, event)| match &event.body {
+        Some(log::event::Body::Alert(alert)) => Some(alert.clone()),
+        _ => None,
+    }))
+}
+
+/// Calls `add` with `result` and each alert in `range`, oldest first, until it breaks. With
+/// `fence`, it gets only the alerts of that fence.
+pub async fn fold<T: Send + 'static>(
+    node: &Node,
+    scope: &Scope,
+    fence: Option<String>,
+    range: TimeRange,
+    mut result: T,
+    mut add: impl FnMut(&mut T, v1::Alert) -> ControlFlow<()> + Send + 'static,
+) -> Result<T, HistoryQueryError> {
+    let scope = scope.clone();
+    let read = move |history: &HistoryReader<'_>| {
+        let of = fence.as_deref().map_or(AlertsOf::Fleet, AlertsOf::Fence);
+        let [from, to] = [range.since_ms, range.until_ms.saturating_add(1)].map(EventPlace::before);
+        history.alerts(of, &from..&to, false, &mut |alert| {
+            !scope.has_region(&alert.region) || add(&mut result, alert).is_continue()
+        });
+        result
+    };
+    stored::read(node, read).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_an_event_names_its_shard_and_its_offset() {
+        assert_eq!(
+            place_in_id("us-east#r2-17"),
+            Some(("us-east#r2", Offset(17)))
+        );
+        for wrong in ["", "hel", "hel-", "hel-x"] {
+            assert_eq!(place_in_id(wrong), None, "{wrong}");
+        }
+    }
+}
