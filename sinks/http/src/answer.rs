@@ -1,17 +1,50 @@
-//! Reads the answers of HTTP servers that refuse a request.
+//! The answer of an HTTP server, and the reason and the pause in a refusal.
 
+use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
 
-use ureq::http::HeaderMap;
+use ureq::http::{HeaderMap, StatusCode};
+
+use super::HttpSendError;
 
 /// Longest pause that a server can ask for.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60 * 60);
 /// Characters of an answer that are shown to the operator.
 const SHOWN_CHARS_MAX: usize = 200;
 
+/// An answer. It has no debug output, because its body may hold a secret.
+pub struct ServerAnswer {
+    /// The status, which is known even if the body is incomplete.
+    pub status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) received: Vec<u8>,
+    pub(super) body_error: Option<HttpSendError>,
+}
+
+impl ServerAnswer {
+    /// The pause that the server asks for; zero if it asks for none.
+    #[must_use]
+    pub fn retry_after(&self) -> Duration {
+        retry_after(&self.headers, SystemTime::now())
+    }
+
+    /// The body as far as it was read.
+    #[must_use]
+    pub fn received_text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.received)
+    }
+
+    /// The whole body; empty if the request did not need it.
+    ///
+    /// # Errors
+    /// If the body is too large, or has not arrived completely.
+    pub fn into_body(self) -> Result<Vec<u8>, HttpSendError> {
+        self.body_error.map_or(Ok(self.received), Err)
+    }
+}
+
 /// Returns the pause that the server asks for (RFC 9110 §10.2.3): seconds, or a date.
-#[must_use]
-pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Duration {
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Duration {
     let value = headers
         .get("retry-after")
         .and_then(|value| value.to_str().ok());

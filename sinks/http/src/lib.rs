@@ -5,8 +5,14 @@
 
 mod address;
 mod answer;
+mod client;
+mod error;
+mod request;
 mod target;
 
 pub use address::{is_loopback_name, refuse_metadata_address};
-pub use answer::{reason, retry_after};
+pub use answer::{ServerAnswer, reason};
+pub use client::{HttpClient, HttpClientLimits};
+pub use error::HttpSendError;
+pub use request::OutgoingRequest;
 pub use target::HttpTarget;

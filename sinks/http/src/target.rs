@@ -97,7 +97,7 @@ impl HttpTarget {
     ///
     /// # Errors
     /// A message that names the PEM file and its fault.
-    pub fn agent(&self, timeout: Duration, idle_max: usize) -> Result<ureq::Agent, String> {
+    pub(super) fn agent(&self, timeout: Duration, idle_max: usize) -> Result<ureq::Agent, String> {
         let mut roots: Vec<Certificate<'static>> = Vec::new();
         match &self.ca {
             Some(path) => {

@@ -3,8 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::http::HttpTarget;
+use crate::http::{HttpClient, HttpClientLimits, HttpTarget};
 use crate::secret::ConfiguredSecret;
+
+/// Longest body of an answer that is read.
+const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
 /// URL and signature of the requests.
 #[derive(Clone)]
@@ -36,9 +39,14 @@ impl WebhookOptions {
         self.secret = Some(secret);
     }
 
-    pub(super) fn agent(&self) -> Result<ureq::Agent, String> {
-        // Only one request is sent at a time.
-        self.target.agent(self.timeout, 1)
+    pub(super) fn client(&self) -> Result<HttpClient, String> {
+        let limits = HttpClientLimits {
+            timeout: self.timeout,
+            // Only one request is sent at a time.
+            idle_max: 1,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        };
+        HttpClient::prepared(&self.target, limits)
     }
 }
 

@@ -1,9 +1,8 @@
 //! The webhook sink.
 
 use std::fmt::Write as _;
-use std::io::Read as _;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use ring::{digest, hmac};
 use ureq::http::StatusCode;
@@ -13,7 +12,7 @@ use crate::clock::now_ms;
 use crate::cursor_store::CursorStore;
 use crate::dead_letters::DeadLetters;
 use crate::hex::hex;
-use crate::http::{reason, retry_after};
+use crate::http::{HttpClient, HttpSendError, OutgoingRequest, reason};
 use crate::json;
 use crate::sink::{Confirmed, Cursors, DestinationScope, Record, Sink, SinkError, cursors_before};
 
@@ -25,8 +24,6 @@ const DELIVERY: &str = "Meridian-Delivery";
 const DELIVERY_ID: &str = "Meridian-Delivery-Id";
 /// Value of both headers in a test request, which contains no event.
 const TEST: &str = "test";
-/// Longest body of an answer that is read. After a longer one, the connection is closed.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
 /// Size of most events in a request.
 const EVENT_BYTES: usize = 512;
@@ -39,7 +36,7 @@ pub struct WebhookSink {
     options: WebhookOptions,
     cursors: Arc<dyn CursorStore>,
     dead_letters: DeadLetters,
-    agent: Option<ureq::Agent>,
+    client: Option<HttpClient>,
     /// Maximum number of events in a request. It is halved after a refusal and doubled after a
     /// success.
     together: usize,
@@ -69,7 +66,7 @@ impl WebhookSink {
             options,
             cursors,
             dead_letters,
-            agent: None,
+            client: None,
             together: usize::MAX,
             not_before: None,
         }
@@ -103,11 +100,11 @@ impl WebhookSink {
     }
 
     async fn post(&self, batch: &[Record]) -> Result<WebhookResponse, SinkError> {
-        let Some(agent) = self.agent.clone() else {
+        let Some(client) = &self.client else {
             return Err(SinkError::Retry("the sink is closed".into()));
         };
         self.send(
-            agent,
+            client,
             body(batch),
             first_event_id(batch),
             delivery_id(batch),
@@ -117,49 +114,35 @@ impl WebhookSink {
 
     async fn send(
         &self,
-        agent: ureq::Agent,
+        client: &HttpClient,
         body: Vec<u8>,
         delivery: String,
         delivery_id: String,
     ) -> Result<WebhookResponse, SinkError> {
-        let mut request = agent
-            .post(self.options.target.url())
-            .config()
-            // The status counts. A body that never ends must not use up the time of the write.
-            .timeout_recv_body(Some((self.options.timeout / 4).min(BODY_TIMEOUT)))
-            .build()
-            .header("Content-Type", "application/json")
-            .header(DELIVERY, delivery)
-            .header(DELIVERY_ID, delivery_id);
-        if let Some(secret) = &self.options.secret {
-            request = request.header(
-                SIGNATURE,
-                signature(&secret.read()?, now_ms() / 1000, &body),
-            );
+        let secret = self.options.secret.as_ref().map(|secret| secret.read());
+        let signed = (secret.transpose()?).map(|secret| signature(&secret, now_ms() / 1000, &body));
+        let mut request =
+            OutgoingRequest::post(self.options.target.url(), "application/json", body)
+                // The status counts. A body that never ends must not use up the time of the write.
+                .body_timeout((self.options.timeout / 4).min(BODY_TIMEOUT))
+                .header(DELIVERY, delivery)
+                .header(DELIVERY_ID, delivery_id);
+        if let Some(signed) = signed {
+            request = request.header(SIGNATURE, signed);
         }
-        let send = move || {
-            let mut response = request.send(&body[..])?;
-            let mut received = Vec::new();
-            // A connection serves the next request only if the answer was read to its end.
-            let answer = response.body_mut().as_reader();
-            if let Err(error) = answer.take(ANSWER_BYTES_MAX).read_to_end(&mut received) {
-                // The status counts, also if the rest of the answer is missing.
-                tracing::debug!(%error, "The answer of a webhook is incomplete");
-            }
-            Ok((response, String::from_utf8_lossy(&received).into_owned()))
-        };
-        let sent = tokio::task::spawn_blocking(send)
-            .await
-            .map_err(|error| SinkError::Retry(error.to_string()))?;
-        let (response, text) = sent.map_err(|error: ureq::Error| match &error {
-            ureq::Error::Io(io) if io.kind() == std::io::ErrorKind::PermissionDenied => {
-                SinkError::Blocked(error.to_string())
-            }
+        let answer = client.send(request).await.map_err(|error| match error {
+            HttpSendError::Forbidden(_) => SinkError::Blocked(error.to_string()),
             _ => SinkError::Retry(error.to_string()),
         })?;
-        let status = response.status();
-        let message = format!("the server answered {status}{}", reason(&text));
-        let pause = retry_after(response.headers(), SystemTime::now());
+        let (status, pause) = (answer.status, answer.retry_after());
+        let message = format!(
+            "the server answered {status}{}",
+            reason(&answer.received_text())
+        );
+        if let Err(error) = answer.into_body() {
+            // The status counts, also if the rest of the answer is missing.
+            tracing::debug!(%error, "The answer of a webhook is incomplete");
+        }
         match status {
             status if status.is_success() => Ok(WebhookResponse::Taken),
             status if status.is_redirection() => Err(SinkError::Blocked(format!(
@@ -193,7 +176,7 @@ impl Sink for WebhookSink {
             tokio::time::sleep(left).await;
             self.not_before = None;
         }
-        self.agent = Some(self.options.agent().map_err(SinkError::Blocked)?);
+        self.client = Some(self.options.client().map_err(SinkError::Blocked)?);
         self.cursors.read(shards)
     }
 
@@ -221,8 +204,8 @@ impl Sink for WebhookSink {
 
     /// Sends a request without events.
     async fn test(&self) -> Result<String, SinkError> {
-        let agent = self.options.agent().map_err(SinkError::Blocked)?;
-        let sent = self.send(agent, body(&[]), TEST.to_owned(), TEST.to_owned());
+        let client = self.options.client().map_err(SinkError::Blocked)?;
+        let sent = self.send(&client, body(&[]), TEST.to_owned(), TEST.to_owned());
         match sent.await? {
             WebhookResponse::Taken => Ok("the server accepted a request without events".into()),
             WebhookResponse::Refused(reason) => Err(SinkError::Blocked(format!(

@@ -13,11 +13,8 @@ const NUMBER_FIRST: [&str; 12] = [
 /// Why the server has given no address.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GeocoderError {
-    /// The HTTP client could not be created.
-    #[error("{reason}")]
-    Client { reason: String },
     #[error(transparent)]
-    Request(#[from] ureq::Error),
+    Request(#[from] meridian_sinks::http::HttpSendError),
     #[error("it answers with the status {0}")]
     Status(ureq::http::StatusCode),
     #[error("its answer is not one of {0:?}; check addresses.url and addresses.server")]

@@ -7,7 +7,7 @@ mod cache;
 mod geocoders;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::State;
@@ -15,7 +15,7 @@ use meridian_base::runtime;
 use meridian_config::AddressesConfig;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Coordinate;
-use meridian_sinks::http::retry_after;
+use meridian_sinks::http::{HttpClient, HttpClientLimits, OutgoingRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -42,8 +42,7 @@ pub struct AddressLookup {
 }
 
 struct GeocoderClient {
-    /// Created at the first request, because it reads the certificates of the system.
-    agent: Option<ureq::Agent>,
+    http: HttpClient,
     /// The earliest time of the next request.
     next_at: Instant,
     /// The reason if the last request has failed.
@@ -54,8 +53,13 @@ impl AddressLookup {
     /// Connects to no server yet.
     #[must_use]
     pub fn new(config: AddressesConfig) -> Arc<Self> {
+        let limits = HttpClientLimits {
+            timeout: config.timeout,
+            idle_max: 1,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        };
         let client = GeocoderClient {
-            agent: None,
+            http: HttpClient::new(&config.target, limits),
             next_at: runtime::now(),
             failure: None,
         };
@@ -88,7 +92,7 @@ impl AddressLookup {
             return Err(unavailable(failure).retry_after(pause));
         }
         runtime::sleep(pause).await;
-        // The thread keeps the lock, also if the caller goes away.
+        // The thread keeps the lock and remembers the result, also if the caller goes away.
         let found = runtime::blocking(move || self.ask(&mut client, cell)).await;
         found.map_err(|error| unavailable(&error.to_string()))
     }
@@ -128,23 +132,16 @@ impl GeocoderClient {
         config: &AddressesConfig,
         cell: AddressCell,
     ) -> Result<Option<String>, GeocoderError> {
-        let agent = match &mut self.agent {
-            Some(agent) => agent,
-            none => {
-                let agent = config.target.agent(config.timeout, 1);
-                none.insert(agent.map_err(|reason| GeocoderError::Client { reason })?)
-            }
-        };
         self.next_at = runtime::now() + Duration::from_micros(1_000_000 / config.rate_per_s);
-        let mut answer = agent.get(geocoders::url(config, cell.centre())).call()?;
-        if !answer.status().is_success() {
-            let pause = retry_after(answer.headers(), SystemTime::now());
+        let request = OutgoingRequest::get(geocoders::url(config, cell.centre()));
+        let request = request.read_body_if(|status| status.is_success());
+        let answer = self.http.send_blocking(request)?;
+        if !answer.status.is_success() {
+            let pause = answer.retry_after();
             self.next_at = self.next_at.max(runtime::now() + pause);
-            return Err(GeocoderError::Status(answer.status()));
+            return Err(GeocoderError::Status(answer.status));
         }
-        let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let body = body.read_to_vec()?;
-        geocoders::address(config.geocoder, &body)
+        geocoders::address(config.geocoder, &answer.into_body()?)
     }
 }
 

@@ -18,7 +18,7 @@ use meridian_config::OidcConfig;
 use meridian_node::node::Node;
 use ring::digest;
 use serde_json::{Map, Value, json};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::provider::ProviderEndpoints;
@@ -120,15 +120,12 @@ impl OidcSignIn {
         }
         let nonce = nonce_of(&returned.verifier);
         let endpoints = self.endpoints().await?;
-        let (config, provider) = (Arc::clone(&self.config), Arc::clone(&endpoints));
-        let redeem = move || {
-            let form = [
-                ("code", returned.code.as_str()),
-                ("code_verifier", returned.verifier.as_str()),
-                ("redirect_uri", returned.redirect_url.as_str()),
-            ];
-            provider.redeem(&config, &form)
-        };
+        let form = [
+            ("code", returned.code.as_str()),
+            ("code_verifier", returned.verifier.as_str()),
+            ("redirect_uri", returned.redirect_url.as_str()),
+        ];
+        let redeem = |turn| endpoints.redeem(&self.config, &form, turn);
         let tokens = self.request(redeem).await?;
         let until = runtime::now() + WAIT_TIMEOUT;
         let IdToken { mut claims, key } = self.keys.verify(&tokens.id_token, until).await?;
@@ -139,7 +136,7 @@ impl OidcSignIn {
             .iter()
             .any(|name| claim_texts(&claims, name).is_empty())
         {
-            let ask = move || endpoints.user_info(&tokens.access_token);
+            let ask = |turn| endpoints.user_info(&tokens.access_token, turn);
             if let Some(user_info) = self.request(ask).await? {
                 claims = merged(claims, user_info)?;
             }
@@ -168,9 +165,8 @@ impl OidcSignIn {
         {
             return discovered.clone();
         }
-        let config = Arc::clone(&self.config);
-        let discover = move || ProviderEndpoints::discover(&config).map(Arc::new);
-        let discovered = self.request(discover).await;
+        let discover = |turn| ProviderEndpoints::discover(&self.config, turn);
+        let discovered = self.request(discover).await.map(Arc::new);
         let lifetime = match discovered.is_ok() {
             true => DESCRIPTION_LIFETIME,
             false => RETRY_DELAY,
@@ -180,21 +176,16 @@ impl OidcSignIn {
     }
 
     /// Makes a request in its turn, and reports a failure of the provider to the operator.
-    async fn request<T: Send + 'static>(
+    async fn request<T, F: Future<Output = Result<T, CompanyError>>>(
         &self,
-        request: impl FnOnce() -> Result<T, CompanyError> + Send + 'static,
+        request: impl FnOnce(OwnedSemaphorePermit) -> F,
     ) -> Result<T, CompanyError> {
         let turn = Arc::clone(&self.turns).acquire_owned();
         let Ok(Ok(turn)) = runtime::timeout(WAIT_TIMEOUT, turn).await else {
             let reason = "too many sign-ins wait for the identity provider";
             return Err(CompanyError::Unavailable(reason.to_owned()));
         };
-        let answer = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            request()
-        });
-        let answer = answer.await;
-        let answer = answer.map_err(|error| CompanyError::Unavailable(error.to_string()))?;
+        let answer = request(turn).await;
         if let Err(CompanyError::Unavailable(reason)) = &answer {
             let next_step = "check the provider, and [auth.oidc]".to_owned();
             self.problems.report(PROBLEM, "", reason.clone(), next_step);

@@ -1,23 +1,28 @@
-//! The requests to an OpenID Connect provider. All of them block.
+//! The requests to an OpenID Connect provider. Each keeps its turn until it ends.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use meridian_base::runtime;
 use meridian_config::OidcConfig;
-use meridian_sinks::http::{HttpTarget, reason};
+use meridian_sinks::http::{
+    HttpClient, HttpClientLimits, HttpTarget, OutgoingRequest, ServerAnswer, reason,
+};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use ureq::Body;
-use ureq::http::{Response, StatusCode, header};
+use tokio::sync::OwnedSemaphorePermit;
+use ureq::http::{StatusCode, header};
 
 use super::CompanyError;
 
-/// Time limit of one request.
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest answer, bytes.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const LIMITS: HttpClientLimits = HttpClientLimits {
+    timeout: Duration::from_secs(5),
+    idle_max: 0,
+    answer_bytes_max: 1 << 20,
+};
 
 /// The members of a provider's description that are needed (OpenID Connect Discovery §3).
 #[derive(Deserialize)]
@@ -54,9 +59,12 @@ struct TokenRefusal {
 
 impl ProviderEndpoints {
     /// Reads the description of the provider.
-    pub(super) fn discover(config: &OidcConfig) -> Result<Self, CompanyError> {
+    pub(super) async fn discover(
+        config: &OidcConfig,
+        turn: OwnedSemaphorePermit,
+    ) -> Result<Self, CompanyError> {
         let from = config.provider.address.target();
-        let description: ProviderDescription = get(from, None)?;
+        let description: ProviderDescription = get(from, None, turn).await?;
         // OpenID Connect Discovery §4.3.
         if description.issuer != config.issuer {
             let issuer = description.issuer;
@@ -82,39 +90,22 @@ impl ProviderEndpoints {
     }
 
     /// Exchanges a code for tokens (RFC 6749 §4.1.3). `form` has the parameters of the code.
-    pub(super) fn redeem(
+    pub(super) async fn redeem(
         &self,
-        config: &OidcConfig,
+        config: &Arc<OidcConfig>,
         form: &[(&str, &str)],
+        turn: OwnedSemaphorePermit,
     ) -> Result<IssuedTokens, CompanyError> {
         let target = &self.token;
-        let secret = config.client_secret.as_ref().map(|secret| secret.read());
+        let settings = Arc::clone(config);
+        let read_secret = move || settings.client_secret.as_ref().map(|secret| secret.read());
+        let secret = runtime::blocking(read_secret).await;
         let secret = secret.transpose().map_err(|error| failed(target, error))?;
-        let mut body = form_urlencoded::Serializer::new(String::new());
-        body.append_pair("grant_type", "authorization_code");
-        body.extend_pairs(form);
-        let mut request = agent(target)?
-            .post(target.url())
-            .header(header::ACCEPT, "application/json")
-            .content_type("application/x-www-form-urlencoded");
-        match secret {
-            Some(secret) if !self.wants_secret_in_body => {
-                // RFC 6749 §2.3.1.
-                let encoded = |text: &str| -> String {
-                    form_urlencoded::byte_serialize(text.as_bytes()).collect()
-                };
-                let pair = format!("{}:{}", encoded(&config.client_id), encoded(&secret));
-                let basic = format!("Basic {}", STANDARD.encode(pair));
-                request = request.header(header::AUTHORIZATION, basic);
-            }
-            secret => {
-                body.append_pair("client_id", &config.client_id);
-                body.extend_pairs(secret.map(|secret| ("client_secret", secret)));
-            }
-        }
-        let answer = request.send(body.finish());
-        let answer = answer.map_err(|error| failed(target, error))?;
-        let status = answer.status();
+        let request = self.token_request(&config.client_id, secret, form);
+        let request =
+            request.read_body_if(|status| status.is_success() || status.is_client_error());
+        let answer = send(target, request, turn).await?;
+        let status = answer.status;
         if !status.is_client_error() {
             return read(target, success(target, answer)?);
         }
@@ -128,15 +119,45 @@ impl ProviderEndpoints {
         })
     }
 
+    fn token_request(
+        &self,
+        client_id: &str,
+        secret: Option<String>,
+        form: &[(&str, &str)],
+    ) -> OutgoingRequest {
+        let mut body = form_urlencoded::Serializer::new(String::new());
+        body.append_pair("grant_type", "authorization_code");
+        body.extend_pairs(form);
+        let url = self.token.url();
+        let post = |body| OutgoingRequest::post(url, "application/x-www-form-urlencoded", body);
+        match secret {
+            Some(secret) if !self.wants_secret_in_body => {
+                // RFC 6749 §2.3.1.
+                let encoded = |text: &str| -> String {
+                    form_urlencoded::byte_serialize(text.as_bytes()).collect()
+                };
+                let pair = format!("{}:{}", encoded(client_id), encoded(&secret));
+                let basic = format!("Basic {}", STANDARD.encode(pair));
+                post(body.finish()).header(header::AUTHORIZATION, basic)
+            }
+            secret => {
+                body.append_pair("client_id", client_id);
+                body.extend_pairs(secret.map(|secret| ("client_secret", secret)));
+                post(body.finish())
+            }
+        }
+    }
+
     /// The claims that the provider tells apart from the ID token (OpenID Connect Core §5.3).
-    pub(super) fn user_info(
+    pub(super) async fn user_info(
         &self,
         access_token: &str,
+        turn: OwnedSemaphorePermit,
     ) -> Result<Option<Map<String, Value>>, CompanyError> {
-        let target = self.user_info.as_ref();
-        target
-            .map(|target| get(target, Some(access_token)))
-            .transpose()
+        match &self.user_info {
+            Some(target) => get(target, Some(access_token), turn).await.map(Some),
+            None => Ok(None),
+        }
     }
 }
 
@@ -151,35 +172,40 @@ fn failed(target: &HttpTarget, detail: impl std::fmt::Display) -> CompanyError {
     ))
 }
 
-fn agent(target: &HttpTarget) -> Result<ureq::Agent, CompanyError> {
-    let agent = target.agent(TIMEOUT, 0);
-    agent.map_err(|detail| failed(target, detail))
+async fn send(
+    target: &HttpTarget,
+    request: OutgoingRequest,
+    turn: OwnedSemaphorePermit,
+) -> Result<ServerAnswer, CompanyError> {
+    let request = request.header(header::ACCEPT, "application/json");
+    let client = HttpClient::new(target, LIMITS);
+    let answer = client.send(request.holding(Arc::new(turn))).await;
+    answer.map_err(|error| failed(target, error))
 }
 
-fn get<T: DeserializeOwned>(target: &HttpTarget, token: Option<&str>) -> Result<T, CompanyError> {
-    let request = agent(target)?.get(target.url());
-    let mut request = request.header(header::ACCEPT, "application/json");
+async fn get<T: DeserializeOwned>(
+    target: &HttpTarget,
+    token: Option<&str>,
+    turn: OwnedSemaphorePermit,
+) -> Result<T, CompanyError> {
+    let mut request = OutgoingRequest::get(target.url()).read_body_if(StatusCode::is_success);
     if let Some(token) = token {
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
-    let answer = request.call().map_err(|error| failed(target, error))?;
+    let answer = send(target, request, turn).await?;
     read(target, success(target, answer)?)
 }
 
-fn success(target: &HttpTarget, answer: Response<Body>) -> Result<Response<Body>, CompanyError> {
-    match answer.status() {
+fn success(target: &HttpTarget, answer: ServerAnswer) -> Result<ServerAnswer, CompanyError> {
+    match answer.status {
         status if status.is_success() => Ok(answer),
         status => Err(failed(target, format!("it answered {status}"))),
     }
 }
 
-fn read<T: DeserializeOwned>(
-    target: &HttpTarget,
-    mut answer: Response<Body>,
-) -> Result<T, CompanyError> {
-    let status = answer.status();
-    let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-    let body = body.read_to_vec().map_err(|error| failed(target, error))?;
+fn read<T: DeserializeOwned>(target: &HttpTarget, answer: ServerAnswer) -> Result<T, CompanyError> {
+    let status = answer.status;
+    let body = answer.into_body().map_err(|error| failed(target, error))?;
     // The message of the parser might quote a token.
     let unexpected = |_| {
         failed(

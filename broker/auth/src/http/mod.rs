@@ -8,7 +8,6 @@
 mod answer;
 mod question;
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,8 +15,10 @@ pub(super) use answer::{AuthDecision, ServiceGrant};
 use meridian_base::log_pace::LogPace;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
-use meridian_base::telemetry;
-use meridian_http_client::HttpTarget;
+use meridian_base::{runtime, telemetry};
+use meridian_http_client::{
+    HttpClient, HttpClientLimits, HttpSendError, HttpTarget, OutgoingRequest,
+};
 pub(super) use question::AuthQuestion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use ureq::http::{StatusCode, header};
@@ -44,7 +45,7 @@ pub struct HttpOptions {
 #[derive(Debug)]
 pub struct HttpAuth {
     options: HttpOptions,
-    agent: ureq::Agent,
+    client: HttpClient,
     turns: Arc<Semaphore>,
     failure_log: LogPace,
 }
@@ -57,8 +58,8 @@ pub(super) enum AuthServiceFailure {
     Busy,
     #[error("the authentication service timed out")]
     Timeout,
-    #[error("{0}")]
-    Unreachable(String),
+    #[error(transparent)]
+    Unreachable(HttpSendError),
     #[error("the authentication service answered {0} instead of 200{redirect}", redirect = if .0.is_redirection() { "; redirects are not followed" } else { "" })]
     Status(StatusCode),
     #[error("the answer of the authentication service is invalid: {0}")]
@@ -77,18 +78,27 @@ impl AuthServiceFailure {
     }
 }
 
-impl From<ureq::Error> for AuthServiceFailure {
-    fn from(error: ureq::Error) -> Self {
-        match &error {
-            ureq::Error::Timeout(_) => AuthServiceFailure::Timeout,
-            ureq::Error::Io(io) if io.kind() == io::ErrorKind::TimedOut => {
-                AuthServiceFailure::Timeout
-            }
-            ureq::Error::BodyExceedsLimit(_) => {
+impl From<HttpSendError> for AuthServiceFailure {
+    fn from(error: HttpSendError) -> Self {
+        match error {
+            HttpSendError::Timeout(_) => AuthServiceFailure::Timeout,
+            HttpSendError::TooLarge(_) => {
                 AuthServiceFailure::Invalid(format!("larger than {ANSWER_BYTES_MAX} bytes"))
             }
-            _ => AuthServiceFailure::Unreachable(error.to_string()),
+            _ => AuthServiceFailure::Unreachable(error),
         }
+    }
+}
+
+/// Keeps the place of a call and measures its duration, even if the client no longer waits for it.
+struct RunningCall {
+    _turn: OwnedSemaphorePermit,
+    began: Instant,
+}
+
+impl Drop for RunningCall {
+    fn drop(&mut self) {
+        telemetry::auth_http_request().record(runtime::since(self.began));
     }
 }
 
@@ -98,8 +108,13 @@ impl HttpAuth {
     /// # Errors
     /// Names the file of certificate authorities, and its mistake.
     pub fn new(options: HttpOptions) -> Result<Self, String> {
+        let limits = HttpClientLimits {
+            timeout: options.timeout,
+            idle_max: options.calls_max,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        };
         Ok(HttpAuth {
-            agent: options.target.agent(options.timeout, options.calls_max)?,
+            client: HttpClient::prepared(&options.target, limits)?,
             turns: Arc::new(Semaphore::new(options.calls_max)),
             failure_log: LogPace::new(LOGGED_PER_S),
             options,
@@ -114,24 +129,14 @@ impl HttpAuth {
 
     /// Asks the service. If too many calls are running, waits for a place until `until`.
     pub(super) async fn ask(
-        self: &Arc<Self>,
+        &self,
         question: &AuthQuestion<'_>,
         until: Instant,
     ) -> Result<AuthDecision, AuthServiceFailure> {
-        let answer = match tokio::time::timeout_at(until.into(), self.turn()).await {
-            Ok(turn) => {
-                let (service, body) = (Arc::clone(self), question.to_body());
-                let call = move || {
-                    let answer = service.call(&body);
-                    // The place stays taken until the call ends, even if the client no longer waits
-                    // for it.
-                    drop(turn);
-                    answer
-                };
-                let called = tokio::task::spawn_blocking(call).await;
-                called
-                    .unwrap_or_else(|error| Err(AuthServiceFailure::Unreachable(error.to_string())))
-            }
+        let left = until.saturating_duration_since(runtime::now());
+        let answer = match runtime::timeout(left, self.turn()).await {
+            // Boxed, so that the future of each connection needs no room for a request.
+            Ok(turn) => Box::pin(self.call(&question.to_body(), turn)).await,
             Err(_) => Err(AuthServiceFailure::Busy),
         };
         let result = match &answer {
@@ -150,43 +155,45 @@ impl HttpAuth {
         turn.expect("the semaphore is never closed")
     }
 
-    fn call(&self, body: &Secret<Vec<u8>>) -> Result<AuthDecision, AuthServiceFailure> {
-        let began = Instant::now();
-        let mut answer = self.post(body, self.options.timeout);
+    async fn call(
+        &self,
+        body: &Secret<Vec<u8>>,
+        turn: OwnedSemaphorePermit,
+    ) -> Result<AuthDecision, AuthServiceFailure> {
+        let began = runtime::now();
+        let call = Arc::new(RunningCall { _turn: turn, began });
+        let mut answer = self.post(body, self.options.timeout, &call).await;
         // The service may have closed a kept connection at the moment of its use. Asking twice does
         // no harm.
         if let Err(AuthServiceFailure::Unreachable(_)) = answer {
-            let left = self.options.timeout.checked_sub(began.elapsed());
+            let left = self.options.timeout.checked_sub(runtime::since(began));
             if let Some(left) = left.filter(|left| !left.is_zero()) {
-                answer = self.post(body, left);
+                answer = self.post(body, left, &call).await;
             }
         }
-        telemetry::auth_http_request().record(began.elapsed());
         answer
     }
 
-    fn post(
+    async fn post(
         &self,
         body: &Secret<Vec<u8>>,
         timeout: Duration,
+        call: &Arc<RunningCall>,
     ) -> Result<AuthDecision, AuthServiceFailure> {
-        let mut request = self
-            .agent
-            .post(self.options.target.url())
-            .config()
-            .timeout_global(Some(timeout))
-            .build()
-            .header(header::CONTENT_TYPE, "application/json")
+        let url = self.options.target.url();
+        let mut request = OutgoingRequest::post(url, "application/json", &body.expose()[..])
+            .timeout(timeout)
+            .holding(Arc::clone(call))
+            .read_body_if(|status| *status == StatusCode::OK)
             .header(header::ACCEPT, "application/json");
         for (name, value) in &self.options.headers {
             request = request.header(name, value.expose());
         }
-        let mut response = request.send(&body.expose()[..])?;
-        if response.status() != StatusCode::OK {
-            return Err(AuthServiceFailure::Status(response.status()));
+        let answer = self.client.send(request).await?;
+        if answer.status != StatusCode::OK {
+            return Err(AuthServiceFailure::Status(answer.status));
         }
-        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        AuthDecision::parse(&body.read_to_vec()?).map_err(AuthServiceFailure::Invalid)
+        AuthDecision::parse(&answer.into_body()?).map_err(AuthServiceFailure::Invalid)
     }
 
     /// Logs the failure, unless another one was logged a moment ago.

@@ -3,16 +3,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use meridian_http_client::HttpTarget;
+use meridian_http_client::{
+    HttpClient, HttpClientLimits, HttpSendError, HttpTarget, OutgoingRequest,
+};
 use serde::Deserialize;
-use ureq::http::header;
+use ureq::http::{StatusCode, header};
 
 use super::{Demands, TokenValidator};
 
-/// Time limit for a request.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest answer, bytes.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const LIMITS: HttpClientLimits = HttpClientLimits {
+    timeout: Duration::from_secs(10),
+    idle_max: 0,
+    answer_bytes_max: 1 << 20,
+};
 /// Path of the description of a provider, below its issuer (OpenID Connect Discovery §4).
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
@@ -41,6 +44,27 @@ pub struct KeyProvider {
 struct Description {
     issuer: String,
     jwks_uri: String,
+}
+
+/// Why a provider has given no usable keys. `place` is the address that was asked.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KeyFetchError {
+    #[error("{place}: {source}")]
+    Request {
+        place: String,
+        source: HttpSendError,
+    },
+    #[error("{place} answered {status}")]
+    Status { place: String, status: StatusCode },
+    #[error(
+        "{place} answered {status}; redirects are not followed: set auth.jwt_keys_url to the \
+         address of the key set"
+    )]
+    Redirect { place: String, status: StatusCode },
+    #[error("{place}: {mistake}")]
+    Description { place: String, mistake: String },
+    #[error("the key set of {place}: {mistake}")]
+    KeySet { place: String, mistake: String },
 }
 
 impl KeyAddress {
@@ -80,14 +104,16 @@ impl KeyProvider {
         }
     }
 
-    /// Returns the text of the key set. Blocks. The description is read each time, because the
-    /// address in it may change.
-    pub(super) fn fetch(&self) -> Result<String, String> {
+    /// Returns the text of the key set. The description is read each time, because the address in
+    /// it may change.
+    pub(super) async fn fetch(&self) -> Result<String, KeyFetchError> {
         match &self.address {
-            KeyAddress::KeySet(target) => get(target),
+            KeyAddress::KeySet(target) => get(target).await,
             KeyAddress::Discovery(target) => {
-                let key_set = self.key_set_in(&get(target)?, target);
-                get(&key_set.map_err(|reason| format!("{}: {reason}", target.place()))?)
+                let key_set = self.key_set_in(&get(target).await?, target);
+                let place = target.place();
+                get(&key_set.map_err(|mistake| KeyFetchError::Description { place, mistake })?)
+                    .await
             }
         }
     }
@@ -121,22 +147,25 @@ fn target(url: &str, ca: Option<&Path>) -> Result<HttpTarget, String> {
         })
 }
 
-fn get(target: &HttpTarget) -> Result<String, String> {
-    let failed = |error: ureq::Error| format!("{}: {error}", target.place());
-    let request = target.agent(TIMEOUT, 0)?.get(target.url());
-    let request = request.header(header::ACCEPT, "application/json, application/jwk-set+json");
-    let mut answer = request.call().map_err(failed)?;
-    let status = answer.status();
-    if !status.is_success() {
-        let hint = if status.is_redirection() {
-            "; redirects are not followed: set auth.jwt_keys_url to the address of the key set"
-        } else {
-            ""
-        };
-        return Err(format!("{} answered {status}{hint}", target.place()));
+async fn get(target: &HttpTarget) -> Result<String, KeyFetchError> {
+    let failed = |source| KeyFetchError::Request {
+        place: target.place(),
+        source,
+    };
+    let request = OutgoingRequest::get(target.url())
+        .header(header::ACCEPT, "application/json, application/jwk-set+json")
+        .read_body_if(StatusCode::is_success);
+    let answer = HttpClient::new(target, LIMITS).send(request).await;
+    let answer = answer.map_err(failed)?;
+    let (place, status) = (target.place(), answer.status);
+    if status.is_redirection() {
+        return Err(KeyFetchError::Redirect { place, status });
     }
-    let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-    body.read_to_string().map_err(failed)
+    if !status.is_success() {
+        return Err(KeyFetchError::Status { place, status });
+    }
+    let body = answer.into_body().map_err(failed)?;
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 #[cfg(test)]
@@ -150,7 +179,7 @@ mod tests {
         let issuer = "https://id.example/fleet/";
         let provider = KeyProvider {
             address: KeyAddress::discovery(issuer, None).unwrap(),
-            refresh: TIMEOUT,
+            refresh: LIMITS.timeout,
             demands: Demands {
                 issuer: Some(issuer.to_owned()),
                 ..Demands::default()

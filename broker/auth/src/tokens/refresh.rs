@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_base::problems::Problems;
+use meridian_base::runtime;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::provider::KeyFetchError;
 use super::{KeyProvider, TokenValidator};
 
 /// Shortest time between two fetches that clients cause. Any client can send an unknown key id.
@@ -62,12 +64,15 @@ impl Fetches {
     /// Has the keys fetched, unless that was asked for a moment ago, and waits for them at most
     /// until `until`. Returns whether the provider has answered the last fetch.
     pub(crate) async fn ask(&self, until: Instant) -> bool {
-        let now = Instant::now();
+        let now = runtime::now();
         self.0.send_if_modified(|progress| progress.ask(now));
         let mut progress = self.0.subscribe();
         let ended = progress.wait_for(|progress| !progress.is_running);
-        let ended =
-            tokio::time::timeout_at(until.min(now + FETCH_WAIT_TIMEOUT).into(), ended).await;
+        let ended = runtime::timeout(
+            until.saturating_duration_since(now).min(FETCH_WAIT_TIMEOUT),
+            ended,
+        )
+        .await;
         matches!(ended, Ok(Ok(progress)) if progress.has_succeeded)
     }
 }
@@ -167,7 +172,7 @@ impl KeyRefresh {
                 }
             };
             let is_asked = asked.wait_for(|progress| progress.is_running);
-            if tokio::time::timeout(pause, is_asked).await.is_err() {
+            if runtime::timeout(pause, is_asked).await.is_err() {
                 self.fetches
                     .0
                     .send_modify(|progress| progress.is_running = true);
@@ -176,21 +181,22 @@ impl KeyRefresh {
     }
 
     /// Returns the keys of the provider; `None` if they are those in force.
-    async fn fetch(&mut self) -> Result<Option<TokenValidator>, String> {
-        let provider = Arc::clone(&self.provider);
-        let fetched = tokio::task::spawn_blocking(move || provider.fetch()).await;
-        let key_set = fetched.map_err(|error| error.to_string())??;
+    async fn fetch(&mut self) -> Result<Option<TokenValidator>, KeyFetchError> {
+        let key_set = self.provider.fetch().await?;
         if self.key_set.as_ref() == Some(&key_set) {
             return Ok(None);
         }
         let address = self.address();
         let tokens = self.parse(&key_set);
-        let tokens = tokens.map_err(|error| format!("the key set of {address}: {error}"))?;
+        let tokens = tokens.map_err(|mistake| KeyFetchError::KeySet {
+            place: address.clone(),
+            mistake,
+        })?;
         tracing::info!(address, keys = tokens.len(), "Fetched the keys of tokens");
         self.key_set = Some(key_set.clone());
         let file = self.file.clone();
-        let saved = tokio::task::spawn_blocking(move || save(&file, &Saved { address, key_set }));
-        if let Err(error) = saved.await.unwrap_or_else(|error| Err(error.into())) {
+        let saved = runtime::blocking(move || save(&file, &Saved { address, key_set }));
+        if let Err(error) = saved.await {
             tracing::warn!(file = %self.file.display(), %error, "Could not save the keys of tokens for the next start");
         }
         Ok(Some(tokens))

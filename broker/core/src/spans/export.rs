@@ -3,12 +3,12 @@
 //! A request is repeated after the failures that OTLP calls retryable. New spans wait meanwhile,
 //! and are dropped when their queue is full.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use meridian_base::log_pace::LogPace;
 use meridian_base::request_headers::RequestHeader;
-use meridian_http_client::{HttpTarget, reason, retry_after};
+use meridian_base::runtime;
+use meridian_http_client::{HttpClient, HttpClientLimits, HttpTarget, OutgoingRequest, reason};
 use meridian_proto::NodeId;
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -19,7 +19,6 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message as _;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::mpsc;
-use ureq::http::header;
 
 use super::attribute;
 
@@ -27,10 +26,11 @@ use super::attribute;
 const BATCH_MAX: usize = 1024;
 /// How long the first span of a request waits for others.
 const BATCH_DELAY: Duration = Duration::from_millis(500);
-/// Time limit for a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest answer that is read, bytes.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const LIMITS: HttpClientLimits = HttpClientLimits {
+    timeout: Duration::from_secs(10),
+    idle_max: 1,
+    answer_bytes_max: 64 << 10,
+};
 /// Pause after the first failure. It doubles with each further one.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Longest pause, unless the receiver asks for a longer one.
@@ -44,7 +44,7 @@ const LOGGED_PER_S: u32 = 1;
 pub(super) struct Exporter {
     target: HttpTarget,
     headers: Vec<RequestHeader>,
-    agent: ureq::Agent,
+    client: HttpClient,
     resource: Resource,
     failures: LogPace,
 }
@@ -72,7 +72,7 @@ impl Exporter {
         Ok(Exporter {
             target: receiver.clone(),
             headers: headers.to_vec(),
-            agent: receiver.agent(REQUEST_TIMEOUT, 1)?,
+            client: HttpClient::prepared(receiver, LIMITS)?,
             resource: Resource {
                 attributes: attributes.into_iter().map(attribute).collect(),
                 ..Resource::default()
@@ -101,31 +101,25 @@ impl Exporter {
         request.encode_to_vec()
     }
 
-    /// Sends one request, which has `count` spans. Blocks.
-    fn send(&self, body: &[u8], count: usize) -> ExportOutcome {
-        let request = self.agent.post(self.target.url());
-        let mut request = request.header(header::CONTENT_TYPE, "application/x-protobuf");
+    /// Sends one request, which has `count` spans.
+    async fn send(&self, body: &[u8], count: usize) -> ExportOutcome {
+        let mut request = OutgoingRequest::post(self.target.url(), "application/x-protobuf", body)
+            .read_body_if(|status| status.is_success());
         for (name, value) in &self.headers {
             request = request.header(name, value.expose());
         }
-        let mut answer = match request.send(body) {
+        let answer = match self.client.send(request).await {
             Ok(answer) => answer,
             Err(error) => return ExportOutcome::Later(Duration::ZERO, error.to_string()),
         };
-        let status = format!("the receiver answered {}", answer.status());
-        match answer.status().as_u16() {
+        let status = format!("the receiver answered {}", answer.status);
+        match answer.status.as_u16() {
             200..300 => {}
-            429 | 502 | 503 | 504 => {
-                return ExportOutcome::Later(
-                    retry_after(answer.headers(), SystemTime::now()),
-                    status,
-                );
-            }
+            429 | 502 | 503 | 504 => return ExportOutcome::Later(answer.retry_after(), status),
             _ => return ExportOutcome::Rejected(count, status),
         }
         // The status counts if the body cannot be read: some receivers answer with JSON.
-        let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let body = body.read_to_vec().ok();
+        let body = answer.into_body().ok();
         let answer = body.and_then(|body| ExportTraceServiceResponse::decode(&body[..]).ok());
         match answer.and_then(|answer| answer.partial_success) {
             Some(partial) if partial.rejected_spans > 0 => {
@@ -140,25 +134,23 @@ impl Exporter {
     }
 
     /// Sends `spans` until the receiver takes or rejects them, or for [`RETRY_TIMEOUT`].
-    async fn export(self: &Arc<Self>, spans: Vec<Span>) {
-        let (count, begun) = (spans.len(), Instant::now());
-        let body: Arc<[u8]> = self.encode(spans).into();
+    async fn export(&self, spans: Vec<Span>) {
+        let (count, begun) = (spans.len(), runtime::now());
+        let body = self.encode(spans);
         let mut retry = RETRY_DELAY_MIN;
         loop {
-            let (exporter, body) = (Arc::clone(self), Arc::clone(&body));
-            let sent = tokio::task::spawn_blocking(move || exporter.send(&body, count)).await;
-            match sent.unwrap_or_else(|error| ExportOutcome::Rejected(count, error.to_string())) {
+            match self.send(&body, count).await {
                 ExportOutcome::Taken => return,
                 ExportOutcome::Rejected(count, failure) => return self.give_up(count, &failure),
                 ExportOutcome::Later(asked, failure) => {
                     let pause = asked.max(jittered(retry));
-                    if begun.elapsed() + pause > RETRY_TIMEOUT {
+                    if runtime::since(begun) + pause > RETRY_TIMEOUT {
                         self.give_up(count, &failure);
                         // The pause holds for the next request, too.
-                        return tokio::time::sleep(pause).await;
+                        return runtime::sleep(pause).await;
                     }
                     self.log(&failure, "trying again");
-                    tokio::time::sleep(pause).await;
+                    runtime::sleep(pause).await;
                     retry = (2 * retry).min(RETRY_DELAY_MAX);
                 }
             }
@@ -197,10 +189,9 @@ pub(super) fn count_dropped(spans: usize) {
 
 /// Sends all spans that come, for ever.
 pub(super) async fn run(exporter: Exporter, mut spans: mpsc::Receiver<Span>) {
-    let exporter = Arc::new(exporter);
     let mut batch = Vec::new();
     while spans.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        tokio::time::sleep(BATCH_DELAY).await;
+        runtime::sleep(BATCH_DELAY).await;
         while batch.len() < BATCH_MAX
             && let Ok(span) = spans.try_recv()
         {

@@ -91,9 +91,7 @@ impl RuleTransport for Channels {
             Channel::Service => {
                 let service = self.options.service(due.recipient.service.as_deref())?;
                 let text = message.text(service.text_chars_max);
-                let sent = Arc::clone(service)
-                    .send(to, &message.subject(), &text)
-                    .await;
+                let sent = service.send(to, &message.subject(), &text).await;
                 sent.map_err(|source| ChannelError::Service {
                     name: service.name.clone(),
                     source,

@@ -1,19 +1,22 @@
 //! A service for SMS or chat, which takes each message as an HTTP request.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
-use meridian_sinks::http::{HttpTarget, reason};
-use ureq::http::{StatusCode, header};
+use meridian_sinks::http::{
+    HttpClient, HttpClientLimits, HttpSendError, HttpTarget, OutgoingRequest, reason,
+};
+use ureq::http::StatusCode;
 
 use super::template::BodyTemplate;
 
-/// Time limit of one request. The dashboard waits longer for the result of a test.
-const SEND_TIMEOUT: Duration = Duration::from_secs(20);
-/// Longest body of an answer that is read.
-const ANSWER_BYTES_MAX: u64 = 16 << 10;
+/// The dashboard waits longer for the result of a test than this time limit.
+const LIMITS: HttpClientLimits = HttpClientLimits {
+    timeout: Duration::from_secs(20),
+    idle_max: 0,
+    answer_bytes_max: 16 << 10,
+};
 /// A word of the request of this length may be a secret.
 const SECRET_BYTES_MIN: usize = 8;
 
@@ -32,13 +35,8 @@ pub struct MessageService {
 /// Why a service has not accepted a message.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageServiceError {
-    /// The HTTP client could not be made.
-    #[error("{reason}")]
-    Client { reason: String },
     #[error(transparent)]
-    Request(#[from] ureq::Error),
-    #[error(transparent)]
-    Interrupted(#[from] tokio::task::JoinError),
+    Request(#[from] HttpSendError),
     /// `text` is the body of the answer, without secrets.
     #[error("answered {status}{}", reason(.text))]
     Refused { status: StatusCode, text: String },
@@ -51,35 +49,27 @@ impl MessageService {
     }
 
     pub(super) async fn send(
-        self: Arc<Self>,
+        &self,
         to: &str,
         subject: &str,
         text: &str,
     ) -> Result<(), MessageServiceError> {
         let (subject, text) = (without_markup(subject), without_markup(text));
         let body = self.body.expose().fill(to, &subject, &text);
-        tokio::task::spawn_blocking(move || self.post(&body)).await?
-    }
-
-    fn post(&self, body: &str) -> Result<(), MessageServiceError> {
-        let target = self.target.expose();
-        let agent = target.agent(SEND_TIMEOUT, 0);
-        let agent = agent.map_err(|error| MessageServiceError::Client {
-            reason: error.to_string(),
-        })?;
-        let mut request = agent.post(target.url());
-        request = request.header(header::CONTENT_TYPE, self.body.expose().content_type());
+        let (target, content_type) = (self.target.expose(), self.body.expose().content_type());
+        let mut request = OutgoingRequest::post(target.url(), content_type, body)
+            .read_body_if(|status| !status.is_success());
         for (name, value) in &self.headers {
             request = request.header(name, value.expose());
         }
-        let mut response = request.send(body)?;
-        let status = response.status();
+        let answer = HttpClient::new(target, LIMITS).send(request).await?;
+        let status = answer.status;
         if status.is_success() {
             return Ok(());
         }
-        // The status counts, also if the text cannot be read.
-        let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let text = self.without_secrets(&text.read_to_string().unwrap_or_default());
+        // An incomplete text is left out: it could end within a secret, which would stay visible.
+        let text = answer.into_body().unwrap_or_default();
+        let text = self.without_secrets(&String::from_utf8_lossy(&text));
         Err(MessageServiceError::Refused { status, text })
     }
 

@@ -4,11 +4,11 @@
 //! a slow service delays only its own browsers.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use meridian_base::clock::wall_ms;
-use meridian_sinks::http::{HttpTarget, reason, retry_after};
-use tokio::sync::Semaphore;
+use meridian_sinks::http::{HttpClient, HttpClientLimits, HttpTarget, OutgoingRequest, reason};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use ureq::http::{StatusCode, header};
 
 use super::PushOptions;
@@ -16,12 +16,13 @@ use super::encryption::encrypt;
 use super::endpoint::Endpoint;
 use super::subscription::PushSubscription;
 
-/// Time limit of one request.
-const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Simultaneous requests to one service.
 const REQUESTS_MAX: usize = 16;
-/// Longest body of an answer that is read. After a longer one, the connection is closed.
-const ANSWER_BYTES_MAX: u64 = 16 << 10;
+const LIMITS: HttpClientLimits = HttpClientLimits {
+    timeout: Duration::from_secs(10),
+    idle_max: REQUESTS_MAX,
+    answer_bytes_max: 16 << 10,
+};
 
 /// The answer to a message.
 #[derive(Debug)]
@@ -41,13 +42,10 @@ pub(super) struct Services {
     options: Arc<PushOptions>,
     /// By place in the list of hosts.
     turns: Vec<Arc<Semaphore>>,
-    encrypted: PushClient,
+    encrypted: OnceLock<HttpClient>,
     /// For services on this machine.
-    cleartext: PushClient,
+    cleartext: OnceLock<HttpClient>,
 }
-
-/// An HTTP client, or why there is none. Made with the first request.
-type PushClient = OnceLock<Result<ureq::Agent, String>>;
 
 impl Services {
     pub(super) fn new(options: Arc<PushOptions>) -> Self {
@@ -63,7 +61,7 @@ impl Services {
 
     /// Sends a message, which the service keeps for at most `left` if the browser is not connected.
     pub(super) async fn send(
-        self: &Arc<Self>,
+        &self,
         browser: &PushSubscription,
         text: &str,
         left: Duration,
@@ -79,51 +77,43 @@ impl Services {
         };
         let turn = Arc::clone(&self.turns[endpoint.service]).acquire_owned();
         let turn = turn.await.expect("it is never closed");
-        let services = Arc::clone(self);
-        let post = move || {
-            let answer = services.post(&endpoint.target, &body, left);
-            // The place stays taken until the request ends, even if the sink was stopped.
-            drop(turn);
-            answer
-        };
-        let posted = tokio::task::spawn_blocking(post).await;
-        posted.unwrap_or_else(|error| PushResponse::Later(error.to_string(), Duration::ZERO))
+        self.post(&endpoint.target, &body, left, turn).await
     }
 
-    fn post(&self, target: &HttpTarget, body: &[u8], left: Duration) -> PushResponse {
+    async fn post(
+        &self,
+        target: &HttpTarget,
+        body: &[u8],
+        left: Duration,
+        turn: OwnedSemaphorePermit,
+    ) -> PushResponse {
         let url = target.url();
         let host = url.host().unwrap_or_default();
         let client = match url.scheme_str() {
             Some("http") => &self.cleartext,
             _ => &self.encrypted,
         };
-        let agent = match client.get_or_init(|| target.agent(SEND_TIMEOUT, REQUESTS_MAX)) {
-            Ok(agent) => agent,
-            Err(error) => return PushResponse::Later(error.clone(), Duration::ZERO),
-        };
+        let client = client.get_or_init(|| HttpClient::new(target, LIMITS));
         let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
         let PushOptions { key, contact, .. } = &*self.options;
-        let sent = agent
-            .post(url)
+        let request = OutgoingRequest::post(url, "application/octet-stream", body)
             .header(
                 header::AUTHORIZATION,
                 key.authorization(url, contact, now_s),
             )
             .header(header::CONTENT_ENCODING, "aes128gcm")
-            .header(header::CONTENT_TYPE, "application/octet-stream")
             .header("TTL", left.as_secs().to_string())
             // A phone that saves energy would get it much later.
             .header("Urgency", "high")
-            .send(body);
-        let mut response = match sent {
-            Ok(response) => response,
+            // The place stays taken until the request ends, even if the sink was stopped.
+            .holding(Arc::new(turn));
+        let answer = match client.send(request).await {
+            Ok(answer) => answer,
             Err(error) => return PushResponse::Later(format!("{host}: {error}"), Duration::ZERO),
         };
-        let status = response.status();
-        let pause = retry_after(response.headers(), SystemTime::now());
-        // The status counts, also if the text cannot be read.
-        let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let text = text.read_to_string().unwrap_or_default();
+        let (status, pause) = (answer.status, answer.retry_after());
+        // The status counts, also if the text is incomplete.
+        let text = answer.received_text();
         let error = format!("{host} answered {status}{}", reason(&text));
         match status {
             status if status.is_success() => PushResponse::Sent,

@@ -1,6 +1,5 @@
 //! Access tokens from a token endpoint, with the client credentials grant (RFC 6749 §4.4).
 
-use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,14 +11,15 @@ use ureq::http::StatusCode;
 
 use super::{Token, percent_encoded};
 use crate::clock::now_ms;
-use crate::http::HttpTarget;
+use crate::http::{HttpClient, HttpClientLimits, HttpSendError, HttpTarget, OutgoingRequest};
 use crate::secret::ConfiguredSecret;
 use crate::sink::SinkError;
 
-/// Time limit for a request.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest answer that is read.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const LIMITS: HttpClientLimits = HttpClientLimits {
+    timeout: Duration::from_secs(10),
+    idle_max: 0,
+    answer_bytes_max: 64 << 10,
+};
 /// Assumed life of a token if the endpoint does not return it.
 const LIFETIME_S: i64 = 300;
 
@@ -87,10 +87,10 @@ impl ClientCredentials {
         Ok(())
     }
 
-    /// Requests a token. Blocks.
+    /// Requests a token. Blocks, because tokens are also renewed on a thread without a runtime.
     pub(super) fn fetch(&self) -> Result<Token, SinkError> {
         let secret = self.client_secret.read()?;
-        let agent = self.target.agent(TIMEOUT, 0).map_err(SinkError::Blocked)?;
+        let client = HttpClient::prepared(&self.target, LIMITS).map_err(SinkError::Blocked)?;
         let credentials = [&*self.client_id, &*secret].map(percent_encoded).join(":");
         let mut form = "grant_type=client_credentials".to_owned();
         for (name, value) in [("scope", &self.scope), ("audience", &self.audience)] {
@@ -99,28 +99,23 @@ impl ClientCredentials {
             }
         }
         let begins_ms = now_ms();
-        let sent = agent
-            .post(self.target.url())
+        let basic = format!("Basic {}", BASE64_STANDARD.encode(credentials));
+        let url = self.target.url();
+        let request = OutgoingRequest::post(url, "application/x-www-form-urlencoded", form)
             .header("Accept", "application/json")
-            .header("Content-Type", "application/x-www-form-urlencoded")
-            .header(
-                "Authorization",
-                format!("Basic {}", BASE64_STANDARD.encode(credentials)),
-            )
-            .send(form.as_bytes());
+            .header("Authorization", basic);
         let place = self.target.place();
-        let mut response = sent.map_err(|error| match &error {
-            ureq::Error::Io(io) if io.kind() == std::io::ErrorKind::PermissionDenied => {
-                SinkError::Blocked(format!("{place}: {error}"))
-            }
+        let failed = |error: HttpSendError| match error {
+            HttpSendError::Forbidden(_) => SinkError::Blocked(format!("{place}: {error}")),
             _ => SinkError::Retry(format!("{place}: {error}")),
-        })?;
-        let mut body = Vec::new();
-        let answer = response.body_mut().as_reader();
-        let read = answer.take(ANSWER_BYTES_MAX).read_to_end(&mut body);
-        read.map_err(|error| SinkError::Retry(format!("{place}: {error}")))?;
-        let status = response.status();
-        let answer: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
+        };
+        let answer = client.send_blocking(request).map_err(failed)?;
+        let status = answer.status;
+        let answer: TokenResponse = match answer.into_body() {
+            // The status of a long error page still says whether another attempt can help.
+            Err(HttpSendError::TooLarge(_)) => TokenResponse::default(),
+            body => serde_json::from_slice(&body.map_err(failed)?).unwrap_or_default(),
+        };
         match answer.access_token {
             Some(token) if status.is_success() && is_sendable(&token) => {
                 let seconds = lifetime_s(&answer.expires_in).clamp(1, i64::MAX / 2000);
