@@ -6,8 +6,7 @@ use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_node::node::Node;
 
-use super::compose::{compose, send};
-use super::error::ReportError;
+use super::compose::{ComposeError, compose, send};
 use super::schedule::ReportSchedule;
 use super::sent::SentReports;
 use crate::notifications::{
@@ -46,7 +45,7 @@ pub fn schedule_failures(
 
 /// Sends the report of the last whole period now. The scheduled mails stay as they are.
 pub async fn test_schedule(
-    node: &Node,
+    node: &Arc<Node>,
     scope: &Scope,
     channels: &Channels,
     saved: &SavedSettings<ReportSchedule>,
@@ -54,7 +53,7 @@ pub async fn test_schedule(
     let schedule = &saved.settings;
     let mail = &match schedule.period(wall_ms(), 0) {
         Some(period) => compose(node, schedule, period).await,
-        None => Err(ReportError::InvalidClock),
+        None => Err(ComposeError::InvalidClock),
     };
     let sends = schedule.recipients.iter().map(|to| async move {
         let sent = send(channels, mail, to).await;

@@ -6,10 +6,14 @@ use meridian_geo_engine::{Coordinate, EARTH_RADIUS_M, Fence};
 use meridian_queries::fences::VisibleFences;
 use serde_json::Value;
 
+/// Characters of the name of a fence that a row has. Names have no limit, and each row has a copy.
+const NAME_CHARS_MAX: usize = 200;
+
 /// Latitude and longitude, degrees.
 pub(super) type LatLon = (f64, f64);
 
 /// The areas and circles among the fences, the smallest first.
+#[derive(Default)]
 pub(super) struct PlaceNames(Vec<(f64, Arc<Fence>)>);
 
 impl PlaceNames {
@@ -29,10 +33,12 @@ impl PlaceNames {
         fences.filter(move |fence| at.is_some_and(|at| fence.contains(at)))
     }
 
-    /// The name, or else the coordinates.
-    pub(super) fn name(&self, at: LatLon) -> String {
-        let name = self.around(at).next().map(|fence| fence.name().to_owned());
-        name.unwrap_or_else(|| format!("{:.5}, {:.5}", at.0, at.1))
+    /// `None` outside all areas and circles.
+    pub(super) fn name(&self, at: LatLon) -> Option<String> {
+        self.around(at).next().map(|fence| match fence.name() {
+            "" => fence.id().to_owned(),
+            name => short_name(name),
+        })
     }
 
     /// The name of the area with this id, or else the id.
@@ -44,6 +50,10 @@ impl PlaceNames {
     pub(super) fn is_in(&self, at: LatLon, id: &str) -> bool {
         self.around(at).any(|fence| fence.id() == id)
     }
+}
+
+pub(super) fn short_name(name: &str) -> String {
+    name.chars().take(NAME_CHARS_MAX).collect()
 }
 
 /// The size of the box around a fence, in square degrees. `None` for a corridor, which is no place.

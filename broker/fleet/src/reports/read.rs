@@ -1,127 +1,229 @@
-//! Reads the trips or alerts of a report from the history, as the routes of the API do.
+//! Makes a report from the history, for the API and for the mail.
+//!
+//! `query ─► **read** ─► calculation`. Each step covers one vehicle or one page of alerts, on a
+//! thread that may block. So the work ends soon after its caller has stopped waiting.
 
-use std::collections::{BTreeMap, HashSet};
-use std::ops::ControlFlow;
+use std::collections::HashMap;
+use std::sync::Arc;
 
+use futures::{StreamExt as _, stream};
 use meridian_auth::Scope;
-use meridian_geo_engine::{AlertKind, DeviceView, device_name};
+use meridian_base::runtime;
+use meridian_geo_engine::AlertKind;
 use meridian_node::node::Node;
-use meridian_proto::v1::Alert;
-use meridian_queries::device_list::DeviceSelection;
-use meridian_queries::history::{TimeRange, alerts};
+use meridian_queries::fences::VisibleFences;
+use meridian_queries::history::{
+    self, EventOrder, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange, stored,
+};
 use meridian_queries::trips;
 use meridian_shard::history::DAY_MS;
+use meridian_shard::log;
 
+use super::calculation::{EpisodeAlert, RowRules, group_rows, visit_rows};
 use super::error::ReportError;
-use super::schedule::{ReportKind, ReportPeriod, ReportSchedule};
-use super::tables::VehicleHistory;
-use crate::notifications::{VehicleChoice, known_vehicle};
+use super::places::PlaceNames;
+use super::query::{ChosenVehicles, ReportQuery};
+use super::rows::{FleetReport, VehicleReport};
+use super::schedule::ReportKind;
 
-/// Trips or alerts of one report. Its attachment then has about 10 MB, the limit of many servers.
-const ENTRIES_MAX: usize = 100_000;
+/// Trips or alerts of one report.
+const ENTRIES_MAX: usize = 200_000;
+/// Tracks that are read at the same time. A read may wait for a write, or for another node.
+const READS_MAX: usize = 4;
+/// The alerts of more vehicles are selected from those of the whole fleet.
+const SINGLE_VEHICLES_MAX: usize = 20;
+const PAGE_ALERTS_MAX: usize = 10_000;
 
-/// The history of each vehicle of a schedule, by the key of the vehicle.
-pub(super) async fn histories(
-    node: &Node,
+/// The report about the vehicles, trips, alerts and fences that `scope` covers.
+pub(super) async fn calculate(
+    node: &Arc<Node>,
     scope: &Scope,
-    schedule: &ReportSchedule,
-    period: ReportPeriod,
-) -> Result<Vec<VehicleHistory>, ReportError> {
-    let vehicles = vehicles(node, scope, schedule).await?;
-    let kinds = match schedule.report {
-        ReportKind::Visits => [AlertKind::GeofenceEnter, AlertKind::GeofenceExit],
-        ReportKind::Speeding => [AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd],
-        _ => return with_trips(node, scope, schedule, period, vehicles).await,
-    };
-    let keys = node.cluster.agreed.device_keys();
-    let fence = Some(schedule.fence.clone()).filter(|id| !id.is_empty());
-    let range = TimeRange {
-        since_ms: period.since_ms,
-        until_ms: period.until_ms,
-    };
-    let mut count = 0;
-    let add = move |vehicles: &mut BTreeMap<String, VehicleHistory>, alert: Alert| {
-        let key = keys.key(&alert.region, &alert.device).into_owned();
-        if kinds.iter().any(|kind| kind.as_str() == alert.r#type)
-            && let Some(vehicle) = vehicles.get_mut(&key)
-        {
-            vehicle.alerts.push(alert);
-            count += 1;
-        }
-        match count {
-            ..=ENTRIES_MAX => ControlFlow::Continue(()),
-            _ => ControlFlow::Break(()),
-        }
-    };
-    let vehicles = alerts::fold(node, scope, fence, range, vehicles, add).await?;
-    check_count(vehicles.values().map(|one| one.alerts.len()).sum())?;
-    Ok(vehicles.into_values().collect())
-}
-
-async fn vehicles(
-    node: &Node,
-    scope: &Scope,
-    schedule: &ReportSchedule,
-) -> Result<BTreeMap<String, VehicleHistory>, ReportError> {
-    let choice = VehicleChoice {
-        devices: &schedule.devices,
-        groups: &schedule.groups,
-        regions: &schedule.regions,
-    };
-    let keys = node.cluster.agreed.device_keys();
-    let prefixes = schedule.regions.iter().map(|region| keys.prefix(region));
-    let is_of_one_tenant = prefixes.collect::<HashSet<_>>().len() == 1;
-    let mut chosen = BTreeMap::new();
-    let choose = |key: String, device: DeviceView| {
-        let meta = node.cluster.meta.lock();
-        let vehicle = known_vehicle(&meta, &device.region, device_name(&key));
-        if choice.has(&vehicle) {
-            let id = match keys.tenant(&device.region) {
-                // All keys of the tenant begin with its name.
-                Some(_) if is_of_one_tenant => device_name(&key),
-                _ => key.as_str(),
-            };
-            let history = VehicleHistory {
-                name: vehicle.name.clone().unwrap_or_else(|| id.to_owned()),
-                known: vehicle,
-                ..VehicleHistory::default()
-            };
-            chosen.insert(key, history);
-        }
-    };
-    let all = DeviceSelection::all(scope);
-    all.for_each(node, choose).await?;
-    Ok(chosen)
-}
-
-async fn with_trips(
-    node: &Node,
-    scope: &Scope,
-    schedule: &ReportSchedule,
-    period: ReportPeriod,
-    vehicles: BTreeMap<String, VehicleHistory>,
-) -> Result<Vec<VehicleHistory>, ReportError> {
-    // The history cuts a trip at the start of the range, and the last stop ends with a later trip.
-    let has_stops = schedule.report == ReportKind::Stops;
-    let later_ms = if has_stops { DAY_MS } else { 0 };
-    let (since_ms, until_ms) = (period.since_ms - DAY_MS, period.until_ms + later_ms);
-    let (mut histories, mut count) = (Vec::new(), 0);
-    for (key, mut vehicle) in vehicles {
-        vehicle.trips = trips::by_key(node, scope, key, since_ms..=until_ms).await?;
-        vehicle.trips.retain(|trip| {
-            trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= period.since_ms)
-        });
-        count += vehicle.trips.len();
-        check_count(count)?;
-        histories.push(vehicle);
+    query: ReportQuery<'_>,
+) -> Result<FleetReport, ReportError> {
+    if !stored::is_ready(node).await? {
+        return Err(HistoryQueryError::NotReady.into());
     }
-    Ok(histories)
+    let ReportQuery {
+        kind,
+        days,
+        vehicles,
+        fence,
+    } = query;
+    let chosen = vehicles.find(node, scope).await?;
+    let vehicle_count = chosen.len();
+    let fences = VisibleFences::read(node, scope);
+    let places = runtime::blocking(move || PlaceNames::new(&fences)).await;
+    let rules = Arc::new(RowRules {
+        days,
+        fence,
+        places,
+    });
+    let reader = ReportReader {
+        node,
+        scope,
+        kind,
+        rules: &rules,
+    };
+    let mut found = match kind {
+        ReportKind::Visits | ReportKind::Speeding => reader.rows_of_alerts(chosen).await?,
+        _ => reader.rows_of_trips(chosen).await?,
+    };
+    found.retain(VehicleReport::has_rows);
+    let (vehicles, groups) = match kind {
+        ReportKind::Groups => (Vec::new(), runtime::blocking(|| group_rows(found)).await),
+        _ => (found, Vec::new()),
+    };
+    Ok(FleetReport {
+        vehicles,
+        groups,
+        vehicle_count,
+        log_since: stored::complete_since_ms(node).filter(|ms| *ms > rules.days.since_ms),
+        fence_name: (rules.fence.as_ref()).map(|id| rules.places.fence_name(id).to_owned()),
+    })
+}
+
+struct ReportReader<'a> {
+    node: &'a Arc<Node>,
+    scope: &'a Scope,
+    kind: ReportKind,
+    rules: &'a Arc<RowRules>,
+}
+
+impl ReportReader<'_> {
+    async fn rows_of_trips(
+        &self,
+        chosen: ChosenVehicles,
+    ) -> Result<Vec<VehicleReport>, ReportError> {
+        let (kind, days) = (self.kind, &self.rules.days);
+        // The history cuts a trip at the start of the range. The last stop ends with a later trip.
+        let later_ms = if kind == ReportKind::Stops { DAY_MS } else { 0 };
+        let (since_ms, until_ms) = (days.since_ms - DAY_MS, days.until_ms + later_ms);
+        let reads = stream::iter(chosen).map(|(key, vehicle)| async move {
+            let trips = trips::by_key(self.node, self.scope, key, since_ms..=until_ms);
+            (vehicle, trips.await)
+        });
+        let mut reads = reads.buffered(READS_MAX).boxed();
+        let (mut found, mut count) = (Vec::new(), 0);
+        while let Some((mut vehicle, trips)) = reads.next().await {
+            let mut trips = trips?;
+            trips.retain(|trip| {
+                trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= days.since_ms)
+            });
+            if trips.is_empty() {
+                continue;
+            }
+            count += trips.len();
+            check_count(count)?;
+            let rules = Arc::clone(self.rules);
+            let with_rows = move || {
+                match kind {
+                    ReportKind::Trips => vehicle.trips = rules.trip_rows(&trips),
+                    ReportKind::Stops => vehicle.stops = rules.stop_rows(&trips),
+                    _ => vehicle.days = rules.day_rows(&trips),
+                }
+                vehicle
+            };
+            found.push(runtime::blocking(with_rows).await);
+        }
+        Ok(found)
+    }
+
+    async fn rows_of_alerts(
+        &self,
+        chosen: ChosenVehicles,
+    ) -> Result<Vec<VehicleReport>, ReportError> {
+        let mut by_key = self.alerts_by_key(&chosen).await?;
+        let mut found = Vec::new();
+        for (key, mut vehicle) in chosen {
+            let Some(alerts) = by_key.remove(&key) else {
+                continue;
+            };
+            let (kind, rules) = (self.kind, Arc::clone(self.rules));
+            let with_rows = move || {
+                match kind {
+                    ReportKind::Visits => vehicle.visits = visit_rows(&alerts),
+                    _ => vehicle.speeding = rules.speeding_rows(&alerts),
+                }
+                vehicle
+            };
+            found.push(runtime::blocking(with_rows).await);
+        }
+        Ok(found)
+    }
+
+    async fn alerts_by_key(
+        &self,
+        chosen: &ChosenVehicles,
+    ) -> Result<HashMap<String, Vec<EpisodeAlert>>, ReportError> {
+        let sources = match chosen.len() {
+            ..=SINGLE_VEHICLES_MAX => chosen.keys().map(|key| Some(key.as_str())).collect(),
+            _ => vec![None],
+        };
+        let (mut by_key, mut count) = (HashMap::<_, Vec<_>>::new(), 0);
+        for source in sources {
+            let mut cursor = None;
+            loop {
+                let page = self.alert_page(source, cursor).await?;
+                for (key, alert) in page.results {
+                    if chosen.contains_key(&key) {
+                        by_key.entry(key).or_default().push(alert);
+                        count += 1;
+                    }
+                }
+                check_count(count)?;
+                cursor = page.cursor;
+                if cursor.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(by_key)
+    }
+
+    /// Alerts of the device with this key, or of all devices, each with the key of its device.
+    async fn alert_page(
+        &self,
+        key: Option<&str>,
+        cursor: Option<String>,
+    ) -> Result<history::EventPage<(String, EpisodeAlert)>, HistoryQueryError> {
+        let (beginning, end) = match self.kind {
+            ReportKind::Visits => (AlertKind::GeofenceEnter, AlertKind::GeofenceExit),
+            _ => (AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd),
+        };
+        let (days, fence) = (&self.rules.days, self.rules.fence.clone());
+        let request = HistoryRequest {
+            events: match key {
+                Some(key) => StoredEvents::AlertsOfDevices(vec![key.to_owned()]),
+                None => StoredEvents::Alerts(fence.clone()),
+            },
+            range: TimeRange {
+                since_ms: days.since_ms,
+                until_ms: days.until_ms,
+            },
+            order: EventOrder::OldestFirst,
+            cursor,
+            limit: PAGE_ALERTS_MAX,
+        };
+        let keys = self.node.cluster.agreed.device_keys();
+        let pick = move |event: &log::Event| {
+            let log::event::Body::Alert(alert) = event.body.as_ref()? else {
+                return None;
+            };
+            let is_of_kind = alert.r#type == beginning.as_str() || alert.r#type == end.as_str();
+            let is_in = |id: &String| alert.fence.as_ref().is_some_and(|its| its.id == *id);
+            (is_of_kind && fence.as_ref().is_none_or(is_in)).then(|| {
+                let key = keys.key(&alert.region, &alert.device).into_owned();
+                (alert.ts_ms, (key, EpisodeAlert::new(alert, beginning)))
+            })
+        };
+        history::page(self.node, self.scope, request, pick).await
+    }
 }
 
 /// A part of the entries would be a wrong report.
 fn check_count(count: usize) -> Result<(), ReportError> {
     match count {
         ..=ENTRIES_MAX => Ok(()),
-        _ => Err(ReportError::TooLarge { max: ENTRIES_MAX }),
+        _ => Err(ReportError::TooManyEntries { max: ENTRIES_MAX }),
     }
 }

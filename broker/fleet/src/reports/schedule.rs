@@ -7,6 +7,7 @@ use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::error::ReportError;
 use crate::notifications::{
     MessageLanguage, NotificationOptions, RuleRecipient, check_name, check_recipients, read_time,
     read_zone,
@@ -46,7 +47,7 @@ pub struct ReportSchedule {
 /// The content of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum ReportKind {
+pub enum ReportKind {
     Trips,
     Stops,
     Distance,
@@ -115,6 +116,11 @@ impl SavedKind for ReportSchedule {
 }
 
 impl ReportKind {
+    /// The kind with this name.
+    pub fn read(name: &str) -> Result<Self, ReportError> {
+        serde_json::from_value(name.into()).map_err(|_| ReportError::UnknownKind)
+    }
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             ReportKind::Trips => "trips",
