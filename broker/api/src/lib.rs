@@ -28,6 +28,7 @@ mod openapi;
 mod operate;
 mod publish;
 mod push;
+mod report_schedules;
 mod reports;
 mod routes;
 mod server;
@@ -56,6 +57,7 @@ use meridian_connectors::running_sinks::Sinks;
 use meridian_fleet::links::ending::ArrivalSearches;
 use meridian_fleet::notifications::Channels;
 use meridian_fleet::push::PushOptions;
+use meridian_fleet::reports::ReportTurns;
 use meridian_gateways::http::{HttpProblem, read_small_body};
 use meridian_gateways::listener::AllowedOrigins;
 use meridian_node::node::Node;
@@ -101,6 +103,8 @@ pub struct Api {
     pub addresses: Option<Arc<AddressLookup>>,
     /// Spares the links for customers most searches in the history.
     pub arrival_searches: Arc<ArrivalSearches>,
+    /// Limits the reports that are calculated at the same time.
+    pub report_turns: ReportTurns,
     /// Set when the server stops. Answers without an end then end.
     pub stopped: watch::Receiver<bool>,
     /// Begins and ends sessions of users.

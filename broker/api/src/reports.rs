@@ -1,117 +1,63 @@
-//! Lists, saves, removes and tests the schedules of reports by mail.
+//! The route of the rows of a report.
 
-use axum::Json;
-use axum::body::Body;
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::StatusCode;
-use meridian_fleet::notifications::DeliveryFailure;
-use meridian_fleet::reports::{ReportSchedule, save_schedule, schedule_failures, test_schedule};
-use meridian_fleet::saved::{self, SavedSettings};
-use meridian_gateways::http::{HttpProblem, read_body};
-use serde::Serialize;
-use utoipa::ToSchema;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use meridian_base::runtime;
+use meridian_fleet::reports::{
+    FleetReport, ReportDays, ReportJson, ReportKind, ReportQuery, ReportVehicles,
+};
+use meridian_gateways::http::HttpProblem;
+use meridian_queries::fences;
 
+use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::http::answer::Paged;
-use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
-use crate::http::shared_parameters::Paging;
-use crate::notifications::{SETTINGS_BYTES_MAX, TestMessages, configured};
-use crate::{Api, ApiState};
+use crate::devices::without_internals;
+use crate::http::request::{Name, WithDevices};
 
-/// A schedule with its state.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct SavedReportSchedule {
-    id: String,
-    settings: ReportSchedule,
-    /// The recipients whose last mails have failed.
-    failures: Vec<DeliveryFailure>,
-}
-
-type ReportSchedulePage = Paged<SavedReportSchedule>;
-
-fn answer(
-    api: &Api,
-    caller: &Caller,
-    schedule: &SavedSettings<ReportSchedule>,
-) -> SavedReportSchedule {
-    SavedReportSchedule {
-        id: schedule.id().to_owned(),
-        settings: schedule.settings().clone(),
-        failures: schedule_failures(&api.node, caller.scope(), schedule),
-    }
-}
-
-/// The schedules of reports by mail, by id.
+/// The rows of a report about whole days.
+///
+/// A report that has more than 200,000 trips or alerts, or takes more than 45 s, is refused with
+/// 422 and the field `from`.
 #[utoipa::path(
-    get, path = "/api/v1/report-schedules", operation_id = "listReportSchedules",
-    params(Paging<LIMIT_MAX>),
-    responses((status = 200, body = ReportSchedulePage, description = "One page")),
-)]
-pub(crate) async fn list(
-    State(api): ApiState,
-    caller: Caller,
-    parameters: Parameters,
-) -> Result<Json<ReportSchedulePage>, HttpProblem> {
-    let all = saved::list::<ReportSchedule>(&api.node, caller.scope()).into_iter();
-    let entries = all.map(|schedule| (schedule.id().to_owned(), answer(&api, &caller, &schedule)));
-    request::page(&parameters, entries.collect()).map(Json)
-}
-
-/// Add or replace the schedule of a report. Its first mail is the next one that becomes due.
-#[utoipa::path(
-    put, path = "/api/v1/report-schedules/{id}", operation_id = "putReportSchedule",
-    params(("id" = String, Path, description = "Id of the schedule: letters, digits, - and _")),
-    request_body = ReportSchedule,
-    responses(
-        (status = 200, body = SavedReportSchedule, description = "The schedule"),
-        (status = 409), (status = 503),
+    get, path = "/api/v1/reports/{kind}", operation_id = "getReport",
+    params(
+        ("kind" = ReportKind, Path, description = "The content of the report"),
+        ("from" = Option<String>, Query,
+            description = "The first day, such as `2026-12-25`. Default: the last day"),
+        ("to" = Option<String>, Query, description = "The last day. Default: today"),
+        ("time_zone" = Option<String>, Query,
+            description = "Time zone of the days, such as `Europe/Helsinki`. Default: `UTC`"),
+        ("device" = Option<Vec<String>>, Query,
+            description = "Only these devices, each as `ID` or `REGION/ID`"),
+        ("group" = Option<String>, Query, description = "Only the vehicles of this group"),
+        ("fence" = Option<String>, Query, description = "Only the rows of the fence with this id"),
     ),
+    responses((status = 200, body = FleetReport, description = "All rows"), (status = 503)),
 )]
-pub(crate) async fn put(
+pub(crate) async fn get(
     State(api): ApiState,
     caller: Caller,
-    Name(id): Name,
-    body: Body,
-) -> Result<Json<SavedReportSchedule>, HttpProblem> {
-    let options = &configured(&api)?.options;
-    let settings = request::object(&read_body(body, SETTINGS_BYTES_MAX).await?)?;
-    let schedule = save_schedule(&api.node, caller.scope(), options, &id, settings).await?;
-    Ok(Json(answer(&api, &caller, &schedule)))
-}
-
-/// Remove the schedule of a report.
-#[utoipa::path(
-    delete, path = "/api/v1/report-schedules/{id}", operation_id = "removeReportSchedule",
-    params(("id" = String, Path, description = "Id of the schedule")),
-    responses(
-        (status = 204, description = "The schedule is removed"), (status = 404), (status = 503),
-    ),
-)]
-pub(crate) async fn remove(
-    State(api): ApiState,
-    caller: Caller,
-    Name(id): Name,
-) -> Result<StatusCode, HttpProblem> {
-    saved::remove::<ReportSchedule>(&api.node, caller.scope(), &id).await?;
-    Ok(StatusCode::NO_CONTENT)
-}
-
-/// Send the report of the last whole day or week now. The scheduled mails stay as they are.
-#[utoipa::path(
-    post, path = "/api/v1/report-schedules/{id}/test", operation_id = "testReportSchedule",
-    params(("id" = String, Path, description = "Id of the schedule")),
-    responses(
-        (status = 200, body = TestMessages, description = "The result for each recipient"),
-        (status = 404), (status = 409),
-    ),
-)]
-pub(crate) async fn test(
-    State(api): ApiState,
-    caller: Caller,
-    Name(id): Name,
-) -> Result<Json<TestMessages>, HttpProblem> {
-    let schedule = saved::find::<ReportSchedule>(&api.node, caller.scope(), &id)?;
-    let channels = configured(&api)?;
-    let data = test_schedule(&api.node, caller.scope(), channels, &schedule).await;
-    Ok(Json(TestMessages { data }))
+    Name(kind): Name,
+    WithDevices {
+        parameters,
+        devices,
+    }: WithDevices,
+) -> Result<Response, HttpProblem> {
+    let (node, scope) = (&api.node, caller.scope());
+    let [from, to, zone] = ["from", "to", "time_zone"].map(|name| parameters.get(name));
+    let query = ReportQuery {
+        kind: ReportKind::read(&kind)?,
+        days: ReportDays::read(from, to, zone, runtime::wall_ms())?,
+        vehicles: ReportVehicles::Listed {
+            devices: &devices,
+            group: parameters.get("group"),
+        },
+        fence: (parameters.get("fence")).map(|id| fences::whole_id(node, scope, id)),
+    };
+    let report = ReportJson::calculate(node, scope, &api.report_turns, query).await;
+    let report = report.map_err(|error| without_internals(&caller, error.into()))?;
+    let headers = [(header::CONTENT_TYPE, "application/json")];
+    Ok((headers, Bytes::from_owner(report)).into_response())
 }

@@ -17,7 +17,7 @@ use crate::operate::{
 };
 use crate::{
     Api, accounts, acknowledgements, addresses, alerts, commands, fences, graphql, jobs, links,
-    openapi, publish, push, reports, tenants, vehicles,
+    openapi, publish, push, report_schedules, reports, tenants, vehicles,
 };
 
 type Routes = OpenApiRouter<Arc<Api>>;
@@ -74,7 +74,8 @@ pub(crate) fn guarded() -> Routes {
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "alerts": acknowledgements::add_many, notifications::channels;
         "alerts": rules::list, rules::put, rules::remove, rules::test;
-        "reports": reports::list, reports::put, reports::remove, reports::test;
+        "reports": reports::get, report_schedules::list, report_schedules::put,
+            report_schedules::remove, report_schedules::test;
         "graphql": graphql::open, graphql::answer;
         "push": push::key, push::list, push::subscribe, push::unsubscribe;
         "operate": operate::nodes, cluster::change_node, cluster::change_copies,

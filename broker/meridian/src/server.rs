@@ -169,6 +169,7 @@ impl Server {
             origins: listener
                 .map(|http| http.allowed_origins.clone())
                 .unwrap_or_default(),
+            report_turns: Default::default(),
             account_turn: tokio::sync::Mutex::default(),
             last_catch_up: admin::LastCatchUp::default(),
         });

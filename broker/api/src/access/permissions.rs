@@ -92,6 +92,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("put",    "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.put", ALL),
     ("delete", "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.remove", ALL),
     ("post",   "/api/v1/alert-rules/{id}/test", DISPATCHER, "alert_rule.test", ALL),
+    ("get",    "/api/v1/reports/{kind}", VIEWER, "", ALL),
     ("get",    "/api/v1/report-schedules", DISPATCHER, "", ALL),
     ("put",    "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.put", ALL),
     ("delete", "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.remove", ALL),

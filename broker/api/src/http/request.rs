@@ -39,6 +39,12 @@ pub(crate) struct Parameters(Vec<(String, String)>);
 /// ones.
 pub(crate) struct Lenient(pub(crate) Parameters);
 
+/// The parameters of a route that takes `device` several times, because an id may have a comma.
+pub(crate) struct WithDevices {
+    pub(crate) parameters: Parameters,
+    pub(crate) devices: Vec<String>,
+}
+
 /// The names of the parameters in the description of a route. The router adds them to each request,
 /// so that a handler can read no parameter that the OpenAPI document lacks.
 #[derive(Clone)]
@@ -66,13 +72,29 @@ impl<S: Send + Sync> FromRequestParts<S> for Lenient {
     }
 }
 
+impl<S: Send + Sync> FromRequestParts<S> for WithDevices {
+    type Rejection = HttpProblem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpProblem> {
+        let all = pairs(&parts.uri)?.into_iter();
+        let (devices, others): (Vec<_>, _) = all.partition(|(name, _)| name == "device");
+        Ok(WithDevices {
+            parameters: Parameters::checked(others, &described(parts))?,
+            devices: devices.into_iter().map(|(_, device)| device).collect(),
+        })
+    }
+}
+
 impl Parameters {
     /// Reads the parameters of `uri`; only those in `known` are allowed, because an ignored filter
     /// gives wrong results. Names that begin with `_` are ignored all the same: programs add a
     /// parameter such as `_=1700000000` to each URL, so that no cache answers.
     fn read(uri: &Uri, known: &[&str]) -> Result<Self, HttpProblem> {
+        Self::checked(pairs(uri)?, known)
+    }
+
+    fn checked(all: Vec<(String, String)>, known: &[&str]) -> Result<Self, HttpProblem> {
         let is_unknown = |name: &str| !name.starts_with('_') && !known.contains(&name);
-        let all = pairs(uri)?;
         if let Some((name, _)) = all.iter().find(|(name, _)| is_unknown(name)) {
             let expected = match known {
                 [] => "this request has none".to_owned(),
