@@ -59,6 +59,9 @@ READS: dict[str, list[str]] = {
                       "positions?fence=$id&at=$past"],
     "getPosition": [*of_device("positions/{}"), *of_device("positions/{}", "at=$past&"),
                     *of_device("positions/{}", "consistency=linearizable&")],
+    "getReport": [f"reports/{kind}?from=2020-01-01{device}"
+                  for kind in ("trips", "stops", "distance", "visits", "speeding", "groups")
+                  for device in ("", "&device=$region/van")],
     "listReportSchedules": ["report-schedules"],
     "listTenants": ["tenants"],
     "getTenant": ["tenants/$name"],

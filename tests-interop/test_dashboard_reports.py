@@ -212,6 +212,28 @@ def test_reports_equal_an_independent_calculation(
         for ts in speeding_of(circle, TRACKS[name]) if ts in period}
 
 
+def test_the_page_calculates_the_same_rows_if_a_node_lacks_the_route(
+        node: Broker, open_page: OpenPage) -> None:
+    of_node, of_browser = (open_report(node, open_page, WEEK[2:4]) for _ in range(2))
+    of_browser.route("**/api/v1/reports/*", lambda route: route.fulfill(status=404, json={}))
+    # The page has already read the trips, so they come last.
+    for report in "Stops", "Distances", "Visits", "Speeding", "By group", "Trips":
+        lines = [sorted(download(page, report, "CSV").splitlines())
+                 for page in (of_node, of_browser)]
+        assert lines[0] == lines[1] and len(lines[0]) > 1, report
+
+
+@pytest.mark.parametrize(("status", "problem", "text"), [
+    (503, {"detail": "busy"}, "Try again. (busy)"), (422, {"field": "from"}, "Choose fewer days")])
+def test_the_page_shows_any_other_refusal(
+        node: Broker, open_page: OpenPage, status: int, problem: Row, text: str) -> None:
+    page = open_report(node, open_page, WEEK[:1])
+    page.route("**/api/v1/reports/*", lambda route: route.fulfill(status=status, json=problem))
+    page.get_by_role("button", name="Stops", exact=True).click()
+    expect(page.get_by_text(text)).to_be_visible()
+    expect(page.locator("tbody tr")).to_have_count(0)
+
+
 def test_a_report_has_only_the_chosen_vehicles_and_fence(node: Broker, open_page: OpenPage) -> None:
     page = open_report(node, open_page, WEEK)
     chosen = ["van-1", "van-2"]

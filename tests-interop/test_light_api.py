@@ -16,7 +16,8 @@ from tenant_streams import Stream, Subscriptions
 # The region otters:oulu has no shard, so the light node has one part of the devices.
 REGIONS = ["otter:hel", "otter:oulu", "otters:hel", "hoster"]
 COMPARED = """listAlerts listCustomerLinks listDevices getDevice listCommands explainDevice getTrack
-getTrips listFigures findPositions getPosition listVehicles exportVehicles getVehicle""".split()
+getTrips listFigures findPositions getPosition listVehicles exportVehicles getVehicle
+getReport""".split()
 MORE_READS = ["devices?q=$name-secret", "devices?group=north", "devices?fence=$id",
               "devices?state=online&region=$region", "alerts?device=van", "alerts?fence=$id",
               "positions?near=60,25", f"positions?{BOX}&since=$past"]

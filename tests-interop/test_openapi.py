@@ -176,6 +176,9 @@ def call_for_vehicles(api):
     assert api("listAlerts", query="group=North")["data"][0]["vehicle"]["plate"] == "A-1"
     assert api("importVehicles", body=b"device,colour\nspare,red\n")["added"] == 1
     api("removeVehicle", "spare")
+    for kind in ("trips", "stops", "distance", "visits", "speeding", "groups"):
+        report = api("getReport", kind, query="from=2020-01-01&device=bus&device=trailer")
+        assert report["vehicles"] or report["groups"] or kind in ("stops", "speeding")
     api("sendCommand", "bus", body={"name": "ring"})
     assert api("listCommands", "bus")["data"]
     job = api("addJob", body={"name": "lock", "target": {"group": "North", "fence": "yard"},

@@ -73,6 +73,8 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
 
         address = f"http://127.0.0.1:{node.http}/#/reports?from={yesterday}&to={yesterday}"
         page = open_page(address, timezone_id=str(now.tzinfo))
+        statuses = set()
+        page.on("response", lambda one: "/v1/reports/" in one.url and statuses.add(one.status))
         page.get_by_role("button", name="Reports by mail").click()
         page.get_by_role("button", name="New report by mail").click()
         page.get_by_label("Mail addresses").fill("office")
@@ -106,6 +108,7 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
                 # The last digit may be rounded differently.
                 assert of_mail == pytest.approx(cells(download(page, title, "CSV")), abs=0.0011)
                 assert fence or len(of_mail) > 10, report
+        assert statuses == {200}, "the page must show the rows of the node"
 
 
 def test_a_report_is_sent_once_although_the_leader_dies(tmp_path: pathlib.Path) -> None:

@@ -343,6 +343,71 @@ export interface components {
       ts: number;
       type: string;
     };
+    FleetReport: {
+      groups: components['schemas']['GroupRow'][];
+      log_since: number | null;
+      vehicle_count: number;
+      vehicles: components['schemas']['VehicleReport'][];
+    };
+    GroupRow: {
+      distance_m: number;
+      driving_ms: number;
+      group: string | null;
+      trips: number;
+      vehicles: number;
+    };
+    VehicleReport: {
+      days?: components['schemas']['DayRow'][];
+      device: string;
+      group?: string;
+      name?: string;
+      plate?: string;
+      region: string;
+      speeding?: components['schemas']['SpeedingRow'][];
+      stops?: components['schemas']['StopRow'][];
+      trips?: components['schemas']['TripRow'][];
+      visits?: components['schemas']['VisitRow'][];
+    };
+    DayRow: {
+      date: string;
+      distance_m: number;
+      driving_ms: number;
+      first_departure: number;
+      trips: number;
+    };
+    SpeedingRow: {
+      duration_ms: number | null;
+      fence_name: string | null;
+      limit_mps: number | null;
+      place: null | components['schemas']['ReportPlace'];
+      since: number;
+      speed_mps: number | null;
+    };
+    ReportPlace: {
+      lat: number;
+      lon: number;
+      name: string | null;
+    };
+    StopRow: {
+      arrival: number;
+      departure: number | null;
+      duration_ms: number | null;
+      place: components['schemas']['ReportPlace'];
+    };
+    TripRow: {
+      arrival: number | null;
+      departure: number;
+      destination: null | components['schemas']['ReportPlace'];
+      distance_m: number;
+      duration_ms: number | null;
+      origin: components['schemas']['ReportPlace'];
+    };
+    VisitRow: {
+      duration_ms: number | null;
+      entered: number;
+      fence_name: string | null;
+      left: number | null;
+    };
     ImportedVehicles: {
       added: number;
       changed: number;

@@ -29,6 +29,8 @@ export type Device = Optional<Schemas['Device'], 'age_s' | 'throttled'>;
 export type ExplainedFix = Schemas['ExplainedFix'];
 export type FencesPut = Schemas['StoredFences'];
 export type Fix = Schemas['Fix'];
+export type FleetReport = Schemas['FleetReport'];
+export type GroupRow = Schemas['GroupRow'];
 export type ImportedVehicles = Schemas['ImportedVehicles'];
 export type Job = Schemas['Job'];
 export type JobDevice = Schemas['JobDevice'];
@@ -37,6 +39,7 @@ export type Node = Optional<Schemas['Node'], Exclude<keyof Schemas['Node'], 'id'
 export type Position = Schemas['Position'];
 export type PushBrowser = Schemas['Browser'];
 export type Recipient = Schemas['RuleRecipient'];
+export type ReportPlace = Schemas['ReportPlace'];
 export type ReportSchedule = Required<Schemas['ReportSchedule']>;
 export type SavedTenant = Schemas['SavedTenant'];
 export type Shard = Schemas['Shard'];
@@ -48,6 +51,7 @@ export type Trial = Schemas['FenceTrial'];
 export type Trip = Schemas['Trip'];
 export type SignInMethods = Schemas['SignInMethods'];
 export type ProviderRedirect = Schemas['ProviderRedirect'];
+export type VehicleReport = Schemas['VehicleReport'];
 
 export interface Page<T> {
   data: T[];

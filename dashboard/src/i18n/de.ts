@@ -539,7 +539,7 @@ export const de: Record<keyof typeof en, string> = {
   'report.part':
     'Der Bildschirm zeigt {shown} von {count} Zeilen. Ausdruck und Dateien enthalten alle.',
   'report.moreRows': 'Mehr zeigen',
-  'report.tooLarge': 'Das ist zu viel für einen Browser. Wählen Sie weniger Tage oder Fahrzeuge.',
+  'report.tooLarge': 'Das ist zu viel für einen Bericht. Wählen Sie weniger Tage oder Fahrzeuge.',
   'report.failed': 'Der Verlauf ließ sich nicht lesen. Versuchen Sie es noch einmal. ({reason})',
   'report.notSaved':
     'Der Browser konnte den Bericht nicht erstellen. Laden Sie die Seite neu. ({reason})',

@@ -525,7 +525,7 @@ export const en = {
   'report.empty': 'Nothing of this kind happened in the period.',
   'report.part': 'The screen shows {shown} of {count} rows. Paper and files have all.',
   'report.moreRows': 'Show more',
-  'report.tooLarge': 'This is too much for a browser. Choose fewer days or vehicles.',
+  'report.tooLarge': 'This is too much for one report. Choose fewer days or vehicles.',
   'report.failed': 'The history could not be read. Try again. ({reason})',
   'report.notSaved': 'The browser could not make the report. Reload the page. ({reason})',
   'report.print': 'Print',

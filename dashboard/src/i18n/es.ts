@@ -533,7 +533,7 @@ export const es: Record<keyof typeof en, string> = {
   'report.part':
     'La pantalla muestra {shown} de {count} filas. El papel y los archivos las tienen todas.',
   'report.moreRows': 'Mostrar más',
-  'report.tooLarge': 'Es demasiado para un navegador. Elige menos días o vehículos.',
+  'report.tooLarge': 'Es demasiado para un informe. Elige menos días o vehículos.',
   'report.failed': 'No se pudo leer el historial. Inténtalo de nuevo. ({reason})',
   'report.notSaved': 'El navegador no pudo crear el informe. Recarga la página. ({reason})',
   'report.print': 'Imprimir',

@@ -547,7 +547,7 @@ export const fr: Record<keyof typeof en, string> = {
   'report.part':
     'L’écran affiche {shown} lignes sur {count}. L’impression et les fichiers les contiennent toutes.',
   'report.moreRows': 'Afficher plus',
-  'report.tooLarge': 'C’est trop pour un navigateur. Choisissez moins de jours ou de véhicules.',
+  'report.tooLarge': 'C’est trop pour un rapport. Choisissez moins de jours ou de véhicules.',
   'report.failed': 'L’historique n’a pas pu être lu. Réessayez. ({reason})',
   'report.notSaved': 'Le navigateur n’a pas pu créer le rapport. Rechargez la page. ({reason})',
   'report.print': 'Imprimer',

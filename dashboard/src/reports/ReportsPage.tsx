@@ -1,7 +1,6 @@
 // Reports of past days: on the screen, on paper, and as files.
 
-import { useQuery } from '@tanstack/react-query';
-import { useEffect, useId, useMemo, useRef, useState } from 'react';
+import { useEffect, useMemo, useRef, useState } from 'react';
 
 import { Refused, Unreachable } from '../api/client';
 import { useShared } from '../context';
@@ -18,16 +17,12 @@ import { useValue } from '../ui/observable';
 import { save } from '../ui/save';
 import { Choices } from './Choices';
 import { ReportTable } from './ReportTable';
-import { type Reading, TooLarge, readHistories, readTracks } from './read';
+import { type Subject, TooLarge } from './readEach';
 import { type ReportRequest, queryOfRequest, requestOf } from './request';
 import { type Table, tableOf } from './tables';
+import { readTracks } from './tracks';
+import { type ShownReport, useReport } from './useReport';
 import { useReportAddresses } from './useReportAddresses';
-import { byGroup, withDescriptions } from './vehicles';
-
-/** A report of more vehicles waits for a click, because each vehicle costs the node a call. */
-const AT_ONCE_MAX = 200;
-
-type Subject = Pick<Reading, 'vehicles' | 'span'>;
 
 export function ReportsPage() {
   const { session } = useShared();
@@ -61,7 +56,7 @@ function failureOf(problem: unknown, t: Translate): string {
 function Report({ request }: { request: ReportRequest }) {
   const { session } = useShared();
   const { t, format, zone } = useWords();
-  const { name, fence, from, to } = request;
+  const { name, from, to } = request;
   // The vehicles of this moment: the report is not read again for each new vehicle.
   const [subject] = useState<Subject>(() => {
     const { keys, vehicles, descriptions } = session.fleet.snapshot.get();
@@ -73,24 +68,18 @@ function Report({ request }: { request: ReportRequest }) {
       span: spanOf(from, to, zone),
     };
   });
-  const { histories, share, problem, isWaiting, begin } = useHistories(request, subject);
-  const fences = useValue(session.fences);
-  const scope = useMemo(
-    () => ({ span: subject.span, zone, fence, fences }),
-    [subject, zone, fence, fences],
+  const { report, share, problem, isWaiting, begin } = useReport(request, subject);
+  const { vehicles: order } = subject;
+  const { keyForm } = session.fleet;
+  const { addressOf, waiting, note } = useReportAddresses(report, { order, keyForm });
+  const table = useMemo(
+    () => report && tableOf(name, report, { order, keyForm, addressOf, noGroup: t('group.none') }),
+    [report, name, order, keyForm, addressOf, t],
   );
-  const { addressOf, waiting, note } = useReportAddresses(name, histories?.data, scope);
-  const { descriptions } = useValue(session.fleet.snapshot);
-  const table = useMemo(() => {
-    if (!histories) return undefined;
-    const plain = tableOf(name, histories.data, { ...scope, addressOf });
-    if (name === 'groups') return byGroup(plain, descriptions, t('group.none'));
-    return withDescriptions(plain, descriptions);
-  }, [histories, name, scope, addressOf, descriptions, t]);
   const days = from === to ? format.day(from) : `${format.day(from)} – ${format.day(to)}`;
   const title = `${t(`report.${name}`)}, ${days}`;
-  const notes = useNotes(request, subject, histories?.completeSinceMs ?? null).concat(note ?? []);
-  const isEmpty = table?.rows.length === 0 && histories?.completeSinceMs === null;
+  const notes = useNotes(request, subject, report).concat(note ?? []);
+  const isEmpty = table?.rows.length === 0 && report?.log_since === null;
   return (
     <section>
       <div className="title">
@@ -120,11 +109,12 @@ function Report({ request }: { request: ReportRequest }) {
 }
 
 /** The sentences that a reader of the paper or the file needs to understand the rows. */
-function useNotes(request: ReportRequest, { vehicles }: Subject, completeSinceMs: number | null) {
+function useNotes(request: ReportRequest, { vehicles }: Subject, report?: ShownReport) {
   const { session } = useShared();
   const { t, format, zone } = useWords();
   const fence = useValue(session.fences).find((one) => idOf(one) === request.fence);
-  const hasMore = useValue(session.hasMoreVehicles);
+  const hasMore = report?.isOfFirstVehicles;
+  const completeSinceMs = report?.log_since ?? null;
   const { descriptions } = useValue(session.fleet.snapshot);
   const names = request.vehicles.map((key) => descriptions.get(key)?.name ?? key);
   const ofAll = hasMore ? 'report.ofFirst' : request.group ? 'report.ofGroup' : 'report.ofAll';
@@ -133,27 +123,12 @@ function useNotes(request: ReportRequest, { vehicles }: Subject, completeSinceMs
     completeSinceMs !== null && t('history.since', { time: format.dateAndTime(completeSinceMs) }),
     request.vehicles.length
       ? t('report.ofSome', { names: names.join(', ') })
-      : t(ofAll, { count: vehicles.length, group: request.group }),
+      : t(ofAll, { count: report?.vehicle_count ?? vehicles.length, group: request.group }),
     unknown.length > 0 && t('report.unknown', { names: unknown.join(', ') }),
     request.fence && t('report.inFence', { fence: fence ? nameOf(fence) : request.fence }),
     t(`report.${request.name}.rule`),
     t('zone.note', { zone }),
   ].filter((note): note is string => Boolean(note));
-}
-
-function useHistories({ name, fence }: ReportRequest, subject: Subject) {
-  const [isWanted, setWanted] = useState(subject.vehicles.length <= AT_ONCE_MAX);
-  const [share, setShare] = useState(0);
-  const onProgress = (done: number) => setShare(Math.floor(done * 100) / 100);
-  // A report keeps its subject, so its id stands for thousands of vehicles in the key.
-  const reportId = useId();
-  const { data, error, isError, refetch } = useQuery({
-    queryKey: ['report', reportId, name, fence],
-    queryFn: ({ signal }) => readHistories(name, fence, { ...subject, signal, onProgress }),
-    enabled: isWanted,
-  });
-  const begin = () => (isWanted ? void refetch() : setWanted(true));
-  return { histories: data, share, problem: error, isWaiting: !isWanted || isError, begin };
 }
 
 interface OutputsProps {

@@ -5,8 +5,8 @@ import writeExcelFile, { type Cell } from 'write-excel-file/universal';
 import { offsetMs, timestampOf } from '../i18n/calendar';
 import { MEASURES } from '../i18n/format';
 import type { Words } from '../i18n/words';
-import type { Track } from './read';
 import type { Column, Measure, Table, Value } from './tables';
+import type { Track } from './tracks';
 
 const COLUMN_CHARACTERS = 24;
 const MINUTE_MS = 60_000;

@@ -1,64 +1,48 @@
 import { expect, it } from 'vitest';
 
-import type { Alert, Trip } from '../api/types';
+import type { FleetReport } from '../api/types';
 import { wordsFor } from '../i18n/words';
 import { csvOf, gpxOf } from './files';
 import { PERIODS, daysOf, queryOfRequest, requestOf } from './request';
-import { type Table, tableOf, totalsOf } from './tables';
+import { type Table, type View, tableOf, totalsOf } from './tables';
 
-const SCOPE = { span: { sinceMs: 1000, untilMs: 9999 }, zone: 'UTC', fence: '', fences: [] };
 const WORDS = wordsFor({ language: 'en', units: 'imperial', zone: 'Europe/Helsinki' });
 
-const valuesOf = ({ rows }: Table) => rows.map(({ values }) => values.slice(1));
-const alert = (type: string, ts: number, more: Partial<Alert>): Alert => ({
-  type,
-  ts,
-  event_id: `${ts}`,
-  device: 'van',
-  region: 'hel',
-  ...more,
-});
-const trip = (startMs: number, endMs: number | null, stop_s: number | null): Trip => ({
-  start: { ts: startMs, lat: 1, lon: 2 },
-  end: endMs === null ? null : { ts: endMs, lat: 3, lon: 4 },
-  distance_m: 500,
-  stop_s,
-});
+const EMPTY: FleetReport = { vehicles: [], groups: [], vehicle_count: 0, log_since: null };
+const VIEW: View = {
+  order: [{ key: 'hel/c' }, { key: 'hel/b' }],
+  keyForm: 'regions',
+  addressOf: ({ lat }) => (lat === 1 ? 'Main Street' : null),
+  noGroup: 'none',
+};
 
-it('a trip counts where it begins, and its stop where it ends', () => {
-  const trips = [trip(500, 2000, 1), trip(5000, 6000, 2), trip(8000, null, null)];
-  const histories = [{ key: 'van', trips, alerts: [] }];
-  const distances = tableOf('distance', histories, SCOPE);
-  expect(totalsOf(distances)).toEqual([null, null, 2, 1000, 1000]);
-  // After one second of the first stop, the vehicle has moved too little for a trip.
-  expect(valuesOf(tableOf('stops', histories, SCOPE))).toEqual([
-    ['3.00000, 4.00000', 2000, 5000, 3000],
-    ['3.00000, 4.00000', 6000, 8000, 2000],
+const linesOf = ({ rows }: Table) => rows.map(({ values }) => values.join('|'));
+
+it('rows have the order of the page, names, addresses and links', () => {
+  const parked = (device: string, lat: number, name: string | null) => ({
+    device,
+    region: 'hel',
+    stops: [{ place: { lat, lon: 2, name }, arrival: 5, departure: 8, duration_ms: 3 }],
+  });
+  const described = { ...parked('b', 1, 'Depot'), name: 'Van 9', group: 'North' };
+  const vehicles = [parked('a', 3, null), described, parked('c', 1, null)];
+  const table = tableOf('stops', { ...EMPTY, vehicles }, VIEW);
+  expect(linesOf(table)).toEqual([
+    'hel/c||Main Street|5|8|3',
+    'Van 9|North|Depot|5|8|3',
+    'hel/a||3.00000, 2.00000|5|8|3',
   ]);
+  expect(totalsOf(table)).toEqual([null, null, null, null, null, 9]);
+  expect(table.rows[1]?.link).toContain('hel%2Fb');
 });
 
-it('a visit may begin before the period, or end after it', () => {
-  const [depot, town] = [{ id: 'depot' }, { id: 'town', name: 'Espoo' }];
-  const alerts = [
-    alert('geofenceEnter', 1500, { fence: town }),
-    alert('geofenceExit', 2000, { fence: depot, dwell_ms: 1900 }),
-    alert('geofenceExit', 3000, { fence: town, dwell_ms: 1500 }),
-    alert('geofenceEnter', 4000, { fence: depot }),
-  ];
-  expect(valuesOf(tableOf('visits', [{ key: 'van', trips: [], alerts }], SCOPE))).toEqual([
-    ['depot', 100, 2000, 1900],
-    ['Espoo', 1500, 3000, 1500],
-    ['depot', 4000, null, null],
-  ]);
-});
-
-it('the end of speeding gives its highest speed and its duration', () => {
-  const alerts = [
-    alert('deviceOverspeed', 2000, { limit_mps: 20, value_mps: 22 }),
-    alert('deviceOverspeedEnd', 5000, { limit_mps: 20, value_mps: 30, dwell_ms: 3000 }),
-  ];
-  expect(valuesOf(tableOf('speeding', [{ key: 'van', trips: [], alerts }], SCOPE))).toEqual([
-    [2000, null, 20, 30, 3000],
+it('groups are sorted as people count', () => {
+  const sums = { vehicles: 1, trips: 2, driving_ms: 3, distance_m: 4 };
+  const groups = [null, 'A10', 'A9'].map((group) => ({ group, ...sums }));
+  expect(linesOf(tableOf('groups', { ...EMPTY, groups }, VIEW))).toEqual([
+    'none|1|2|3|4',
+    'A9|1|2|3|4',
+    'A10|1|2|3|4',
   ]);
 });
 

@@ -1,12 +1,12 @@
-// The rows of the reports, as pure functions of trips and alerts. Values are in metres, metres per
+// The rows of a report as a table, with addresses and links. Values are in metres, metres per
 // second and milliseconds; the page and the files choose their units.
 
-import type { Alert, Fence, Trip } from '../api/types';
-import { type AddressOf, type Place, isInFence, nameOrCoordinates } from '../fences/places';
+import type { FleetReport, GroupRow, ReportPlace, VehicleReport } from '../api/types';
+import { type AddressOf, coordinates } from '../fences/places';
 import { pastLink } from '../fleet/replay';
-import { type Span, dateOf } from '../i18n/calendar';
+import { type KeyForm, keyOf } from '../fleet/vehicle';
 import type { Key } from '../i18n/text';
-import { type VehicleHistory, withNextDay } from './read';
+import { link } from '../link';
 import type { ReportName } from './request';
 
 export type Measure = 'text' | 'date' | 'time' | 'count' | 'distance' | 'duration' | 'speed';
@@ -29,121 +29,64 @@ export interface Table {
   rows: Row[];
 }
 
-export interface Scope {
-  span: Span;
-  zone: string;
-  /** Id of a fence, or empty. */
-  fence: string;
-  fences: Fence[];
-  addressOf?: AddressOf;
+export interface Order {
+  /** The vehicles in the order of the page. Vehicles that it does not know come last. */
+  order: { key: string }[];
+  keyForm: KeyForm;
+}
+
+export interface View extends Order {
+  addressOf: AddressOf;
+  /** Names the vehicles without a group. */
+  noGroup: string;
 }
 
 const columns = (measures: Partial<Record<Key, Measure>>): Column[] =>
-  Object.entries({ 'report.vehicle': 'text', ...measures }).map(
-    ([title, measure]) => ({ title, measure }) as Column,
-  );
+  Object.entries(measures).map(([title, measure]) => ({ title, measure }) as Column);
 
-const isDuring = (ms: number, { span }: Scope) => span.sinceMs <= ms && ms <= span.untilMs;
-const isThere = (place: Place | null, { fence, fences }: Scope) =>
-  !fence || (place !== null && isInFence(place, fence, fences));
-const fenceName = ({ fence }: Alert) => (fence ? fence.name || fence.id : null);
-const durationOf = ({ start, end }: Trip) => end && end.ts - start.ts;
+const nameOf = (place: ReportPlace | null, addressOf?: AddressOf) =>
+  place && (place.name ?? addressOf?.(place) ?? coordinates(place));
 
-/** A trip belongs to the period in which it begins, so that no two reports count it. */
-export const tripsIn = (trips: Trip[], scope: Scope) =>
-  trips.filter(
-    ({ start, end }) => isDuring(start.ts, scope) && (isThere(start, scope) || isThere(end, scope)),
-  );
+type RowsOf = (vehicle: VehicleReport, key: string, addressOf: AddressOf) => Row[];
 
-function tripRows({ key, trips }: VehicleHistory, scope: Scope): Row[] {
-  return tripsIn(trips, scope).map((trip) => {
-    const { start, end, distance_m } = trip;
-    const [from, to] = [start, end].map(
-      (at) => at && nameOrCoordinates(at, scope.fences, scope.addressOf),
-    );
-    return {
-      values: [key, start.ts, from!, end && end.ts, to ?? null, durationOf(trip), distance_m],
-      link: pastLink(key, start.ts, true),
-    };
-  });
-}
-
-function stopRows({ key, trips }: VehicleHistory, scope: Scope): Row[] {
-  return trips.flatMap(({ end, stop_s }, at) => {
-    if (!end || !isDuring(end.ts, scope) || !isThere(end, scope)) return [];
-    // The node ends a stop also when the vehicle moves too little for a trip.
-    const movedMs = end.ts + (stop_s ?? 0) * 1000;
-    const leftMs =
-      trips[at + 1]?.start.ts ?? (movedMs > withNextDay(scope.span).untilMs ? movedMs : null);
-    const place = nameOrCoordinates(end, scope.fences, scope.addressOf);
-    const values = [key, place, end.ts, leftMs, leftMs && leftMs - end.ts];
-    return [{ values, link: pastLink(key, end.ts) }];
-  });
-}
-
-function distanceRows({ key, trips }: VehicleHistory, scope: Scope): Row[] {
-  const byDate = new Map<string, Trip[]>();
-  for (const trip of tripsIn(trips, scope)) {
-    const date = dateOf(trip.start.ts, scope.zone);
-    byDate.set(date, [...(byDate.get(date) ?? []), trip]);
-  }
-  return [...byDate].map(([date, ofDay]) => ({
-    values: [key, date, ofDay.length, sum(ofDay.map(durationOf)), sum(ofDay.map(distanceOf))],
-    link: pastLink(key, ofDay[0]!.start.ts),
+const tripRows: RowsOf = ({ trips = [] }, key, addressOf) =>
+  trips.map(({ departure, origin, arrival, destination, duration_ms, distance_m }) => ({
+    values: [
+      departure,
+      nameOf(origin, addressOf),
+      arrival,
+      nameOf(destination, addressOf),
+      duration_ms,
+      distance_m,
+    ],
+    link: pastLink(key, departure, true),
   }));
-}
 
-const distanceOf = (trip: Trip) => trip.distance_m;
-const sum = (values: Value[]) => values.reduce<number>((all, value) => all + Number(value), 0);
-
-interface Episode {
-  /** The alert of its beginning; that of its end if it began before the period. */
-  first: Alert;
-  last: Alert | null;
-  sinceMs: number;
-}
-
-/** Joins each alert of the type `begins` with the next other one of the same fence. */
-function episodes(alerts: Alert[], begins: string): Episode[] {
-  const all: Episode[] = [];
-  const open = new Map<string | undefined, Episode>();
-  for (const alert of alerts) {
-    const fence = alert.fence?.id;
-    const begun = open.get(fence);
-    open.delete(fence);
-    if (alert.type === begins) {
-      all.push({ first: alert, last: null, sinceMs: alert.ts });
-      open.set(fence, all.at(-1)!);
-    } else if (begun) begun.last = alert;
-    else all.push({ first: alert, last: alert, sinceMs: alert.ts - (alert.dwell_ms ?? 0) });
-  }
-  return all.sort((a, b) => a.sinceMs - b.sinceMs);
-}
-
-function visitRows({ key, alerts }: VehicleHistory): Row[] {
-  return episodes(alerts, 'geofenceEnter').map(({ first, last, sinceMs }) => ({
-    values: [key, fenceName(first), sinceMs, last && last.ts, last && last.ts - sinceMs],
-    link: pastLink(key, sinceMs),
+const stopRows: RowsOf = ({ stops = [] }, key, addressOf) =>
+  stops.map(({ place, arrival, departure, duration_ms }) => ({
+    values: [nameOf(place, addressOf), arrival, departure, duration_ms],
+    link: pastLink(key, arrival),
   }));
-}
 
-function speedingRows({ key, alerts }: VehicleHistory, { fences }: Scope): Row[] {
-  return episodes(alerts, 'deviceOverspeed').map(({ first, last, sinceMs }) => {
-    const place = fenceName(first) ?? (first.position && nameOrCoordinates(first.position, fences));
-    const speeds = [first.limit_mps ?? null, last?.value_mps ?? first.value_mps ?? null];
-    return {
-      values: [key, sinceMs, place ?? null, ...speeds, last?.dwell_ms ?? null],
-      link: pastLink(key, sinceMs),
-    };
-  });
-}
+const distanceRows: RowsOf = ({ days = [] }, key) =>
+  days.map(({ date, trips, driving_ms, distance_m, first_departure }) => ({
+    values: [date, trips, driving_ms, distance_m],
+    link: pastLink(key, first_departure),
+  }));
 
-type RowsOf = (history: VehicleHistory, scope: Scope) => Row[];
+const visitRows: RowsOf = ({ visits = [] }, key) =>
+  visits.map(({ fence_name, entered, left, duration_ms }) => ({
+    values: [fence_name, entered, left, duration_ms],
+    link: pastLink(key, entered),
+  }));
 
-/** The report by group has the sums of the distances. */
-type OfVehicles = Exclude<ReportName, 'groups'>;
+const speedingRows: RowsOf = ({ speeding = [] }, key) =>
+  speeding.map(({ since, fence_name, place, limit_mps, speed_mps, duration_ms }) => ({
+    values: [since, fence_name ?? nameOf(place), limit_mps, speed_mps, duration_ms],
+    link: pastLink(key, since),
+  }));
 
-const TABLES: Record<OfVehicles, [RowsOf, Column[]]> = {
+const TABLES: Record<Exclude<ReportName, 'groups'>, [RowsOf, Column[]]> = {
   trips: [
     tripRows,
     columns({
@@ -194,16 +137,58 @@ const TABLES: Record<OfVehicles, [RowsOf, Column[]]> = {
   ],
 };
 
-export function tableOf(name: ReportName, histories: VehicleHistory[], scope: Scope): Table {
-  const [rowsOf, columns] = TABLES[name === 'groups' ? 'distance' : name];
-  return { columns, rows: histories.flatMap((history) => rowsOf(history, scope)) };
+function groupTable(groups: GroupRow[], noGroup: string): Table {
+  const { compare } = new Intl.Collator(undefined, { numeric: true });
+  const sorted = [...groups].sort((a, b) => compare(a.group ?? '', b.group ?? ''));
+  return {
+    columns: columns({
+      'about.group': 'text',
+      'report.vehicles': 'count',
+      'report.trips': 'count',
+      'report.driving': 'duration',
+      'report.length': 'distance',
+    }),
+    rows: sorted.map(({ group, vehicles, trips, driving_ms, distance_m }) => ({
+      values: [group ?? noGroup, vehicles, trips, driving_ms, distance_m],
+      link: link('fleet', null, group ? `group=${encodeURIComponent(group)}` : ''),
+    })),
+  };
+}
+
+/** The vehicles of a report with their keys, in the order of the page. */
+export function inOrder({ vehicles }: FleetReport, { order, keyForm }: Order) {
+  const ranks = new Map(order.map(({ key }, at) => [key, at]));
+  const rankOf = (key: string) => ranks.get(key) ?? ranks.size;
+  return vehicles
+    .map((vehicle) => ({ vehicle, key: keyOf(vehicle, keyForm) }))
+    .sort((a, b) => rankOf(a.key) - rankOf(b.key));
+}
+
+/** It has the columns of plates and groups only if one of its vehicles has such a value. */
+export function tableOf(name: ReportName, report: FleetReport, view: View): Table {
+  if (name === 'groups') return groupTable(report.groups, view.noGroup);
+  const [rowsOf, own] = TABLES[name];
+  const found = inOrder(report, view)
+    .map(({ vehicle, key }) => ({ vehicle, key, rows: rowsOf(vehicle, key, view.addressOf) }))
+    .filter(({ rows }) => rows.length);
+  const fields = (['plate', 'group'] as const).filter((field) =>
+    found.some(({ vehicle }) => vehicle[field]),
+  );
+  const added = fields.map((field): Column => ({ title: `about.${field}`, measure: 'text' }));
+  return {
+    columns: [{ title: 'report.vehicle', measure: 'text' }, ...added, ...own],
+    rows: found.flatMap(({ vehicle, key, rows }) => {
+      const first = [vehicle.name ?? key, ...fields.map((field) => vehicle[field] ?? null)];
+      return rows.map((row) => ({ ...row, values: [...first, ...row.values] }));
+    }),
+  };
 }
 
 /** The sum of each column that has one. */
 export function totalsOf({ columns, rows }: Table): Value[] {
   return columns.map(({ measure }, at) =>
     ['count', 'distance', 'duration'].includes(measure)
-      ? sum(rows.map(({ values }) => values[at]!))
+      ? rows.reduce((sum, { values }) => sum + Number(values[at]), 0)
       : null,
   );
 }

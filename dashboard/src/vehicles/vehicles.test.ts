@@ -3,8 +3,6 @@ import { expect, it } from 'vitest';
 import type { DescribedVehicle, Device } from '../api/types';
 import { Fleet, search } from '../fleet/fleet';
 import { translator } from '../i18n/text';
-import type { Table } from '../reports/tables';
-import { byGroup, withDescriptions } from '../reports/vehicles';
 import { mistakesInWords } from './mistakes';
 
 const DESCRIPTIONS = new Map<string, DescribedVehicle>([
@@ -38,30 +36,6 @@ it('vehicles are sorted and found by their descriptions, also before their first
   expect(search(snapshot, 'north', null)).toEqual(['b', 'a']);
   fleet.describe(new Map());
   expect(fleet.get('a')?.description).toBeUndefined();
-});
-
-it('a report has the names of its vehicles, or the sums of their groups', () => {
-  const values = [
-    ['a', 'Mon', 5],
-    ['a', 'Tue', 2],
-    ['b', 'Mon', 1],
-    ['c', 'Mon', 4],
-  ];
-  const table: Table = {
-    columns: [
-      { title: 'report.vehicle', measure: 'text' },
-      { title: 'report.day', measure: 'date' },
-      { title: 'report.length', measure: 'distance' },
-    ],
-    rows: values.map((one) => ({ values: one, link: '' })),
-  };
-  const rowsOf = ({ rows }: Table) => rows.map((row) => row.values.join());
-  expect(rowsOf(withDescriptions(table, DESCRIPTIONS)).slice(1)).toEqual([
-    'Van 10,ABC-123,North,Tue,2',
-    'Van 9,,North,Mon,1',
-    'c,,,Mon,4',
-  ]);
-  expect(rowsOf(byGroup(table, DESCRIPTIONS, 'none'))).toEqual(['none,1,4', 'North,2,8']);
 });
 
 it('the mistakes of a file are said in the language of the user', () => {
