@@ -5,13 +5,13 @@
 //! afterwards. A leader that dies in between causes a second message, and never a lost one.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
+use futures::FutureExt as _;
 use meridian_auth::{ClusterAccounts, Scope};
 use meridian_base::runtime::{self, wall_ms};
 use meridian_cluster::duty::{Duty, Lead, LeadError};
@@ -85,25 +85,31 @@ impl<T: RuleTransport> Duty for Notifier<T> {
     /// so no work outlasts the lead.
     async fn round(&mut self, lead: &Lead) -> Result<(), NotifierError> {
         let (node, transport) = (Arc::clone(&self.node), Arc::clone(&self.transport));
-        let mut running = FuturesUnordered::new();
-        let mut begun = BTreeSet::new();
+        // Polled in the order of the keys. `FuturesUnordered` follows the order of the wake-ups,
+        // which is random, so a seed of the simulation would not repeat its run.
+        let mut running = BTreeMap::new();
         let mut failure = None;
         loop {
             for work in self.survey() {
-                if begun.insert(work.clone()) {
-                    let done = perform(&node, &*transport, lead, work.clone());
-                    running.push(async move { (work, done.await) });
-                }
+                let entry = running.entry(work.clone());
+                entry.or_insert_with(|| perform(&node, &*transport, lead, work).boxed());
             }
-            let finish = async {
-                while let Some((work, done)) = running.next().await {
-                    begun.remove(&work);
+            let finish = std::future::poll_fn(|context| {
+                running.retain(|_, work| {
+                    let Poll::Ready(done) = work.poll_unpin(context) else {
+                        return true;
+                    };
                     // The runner of the duty logs only the last failure.
                     if let Some(error) = done.err().and_then(|error| failure.replace(error)) {
                         tracing::info!(%error, "A rule for alerts continues later");
                     }
+                    false
+                });
+                match running.is_empty() {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
                 }
-            };
+            });
             if runtime::timeout(Self::INTERVAL, finish).await.is_ok() {
                 return failure.map_or(Ok(()), Err);
             }
