@@ -34,7 +34,7 @@ SELECTED := grep ': test$$' || { echo "no test was found with the name in the Ma
 unexport TARGET SECONDS
 
 .PHONY: help run check test nightly lint unit interop mixed-cluster simulate simulate-light \
-	optimised bench bench-traces fuzz chaos release package fmt clean
+	simulate-fleet optimised bench bench-traces fuzz chaos release package fmt clean
 
 help: ## lists the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -86,6 +86,13 @@ simulate-light: ## the same with light nodes, and replicas that move; SEEDS=0..3
 	@scripts/setup --check
 	@cargo test --locked --workspace --test tests -- --list light_nodes_keep | $(SELECTED)
 	@MERIDIAN_LIGHT_SEEDS="$(or $(SEEDS),0..300)" cargo test --locked --workspace --test tests -- light_nodes_keep
+
+simulate-fleet: ## jobs, rules, tables and consumers while leaders fail; SEEDS=0..300
+	@scripts/setup --check
+	@cargo test --locked --workspace --test tests -- --list while_leaders_fail | $(SELECTED)
+	@cargo test --locked --workspace --test tests -- --list replays_and_groups | $(SELECTED)
+	@MERIDIAN_DUTY_SEEDS="$(or $(SEEDS),0..300)" MERIDIAN_CONSUMER_SEEDS="$(or $(SEEDS),0..300)" \
+		cargo test --locked --workspace --test tests -- while_leaders_fail replays_and_groups
 
 optimised: ## the programs for benchmarks, in target/release, without link-time optimisation
 	@scripts/setup

@@ -59,6 +59,9 @@ struct Running {
     wires: Vec<Weak<Wire>>,
 }
 
+/// Starts background work on a node.
+type Service = Box<dyn Fn(&Arc<Node>) + Send>;
+
 /// The simulated cluster.
 pub struct Cluster {
     /// The ids of the nodes.
@@ -75,6 +78,7 @@ pub struct Cluster {
     pub layout: Layout,
     groups: BTreeMap<String, Arc<Group>>,
     nodes: Mutex<BTreeMap<u64, Running>>,
+    services: Mutex<Vec<Service>>,
     connections: Mutex<u64>,
     /// The node with mistakes in its file, if any.
     careless: Option<u64>,
@@ -118,6 +122,7 @@ impl Cluster {
             layout,
             groups,
             nodes: Mutex::default(),
+            services: Mutex::default(),
             connections: Mutex::default(),
             careless,
             founded_in_error: Mutex::default(),
@@ -228,6 +233,11 @@ impl Cluster {
         self.network.repeat_handshakes(id);
     }
 
+    /// Calls `start` at each later start of a node, before that node serves.
+    pub fn add_service(&self, start: impl Fn(&Arc<Node>) + Send + 'static) {
+        self.services.lock().push(Box::new(start));
+    }
+
     /// Starts `node`, unless it is running.
     pub fn start(self: &Arc<Self>, id: u64) {
         let data = self.data(id);
@@ -270,6 +280,9 @@ impl Cluster {
             }
             let started = Node::start_simulated(options, identity, groups, transport, &calls).await;
             let node = started.unwrap_or_else(|error| panic!("node {id} does not start: {error}"));
+            for start in cluster.services.lock().iter() {
+                start(&node);
+            }
             cluster.sim.record(|| format!("node {id} serves"));
             if let Some(running) = cluster.nodes.lock().get_mut(&id) {
                 running.node = Some(node);
@@ -454,7 +467,8 @@ fn cluster_options(id: u64) -> ClusterOptions {
 }
 
 /// The identity of the cluster.
-pub(crate) fn first_cluster() -> ClusterId {
+#[must_use]
+pub fn first_cluster() -> ClusterId {
     ClusterId::from_halves(&[1, 1]).expect("a valid id")
 }
 

@@ -42,6 +42,10 @@ pub enum Defect {
     CountsReturnedAsDone,
     /// A light node shows the seal of a region before it has read the events up to it.
     ReportsSealEarly,
+    /// A shard does not keep the exactly-once id of a job's command. `tests/jobs.rs` plants it.
+    ForgetsJobIds,
+    /// A rule stores a message as delivered before it sends it. `tests/rules.rs` plants it.
+    CountsAttemptAsDelivered,
 }
 
 impl Defect {

@@ -136,6 +136,8 @@ pub async fn inject_faults(cluster: Arc<Cluster>, history: Shared, times: Times)
         ) => return aimed::delay_events(&cluster),
         // `interrupt_moves` causes its faults.
         Some(Defect::DropsTooEarly) => return,
+        // Their tests call `interrupt_node`.
+        Some(Defect::ForgetsJobIds | Defect::CountsAttemptAsDelivered) => return,
         // These need no fault, or only the mistake of an operator.
         Some(Defect::SkipsEntries | Defect::MixesClusters | Defect::LosesSettings) => return,
     };
@@ -159,6 +161,22 @@ fn disturb(cluster: &Cluster, history: &Shared, until: Nanos) {
     let disturbed = |node: &u64| (*node, cluster.sim.now(), until + 3 * SECOND);
     let nodes = cluster.ids.iter().map(disturbed);
     history.lock().disturbed.extend(nodes);
+}
+
+/// Crashes, pauses or isolates `node` until `until`. Half of these faults are crashes.
+pub fn interrupt_node(cluster: &Arc<Cluster>, node: u64, until: Nanos, rng: &mut Rng) {
+    let sim = &cluster.sim;
+    match rng.u8(..4) {
+        0 => {
+            sim.record(|| format!("node {node} pauses"));
+            sim.stop(node, until);
+        }
+        1 => {
+            sim.record(|| format!("node {node} is cut off"));
+            isolate(cluster, node, until);
+        }
+        _ => crash(cluster, node, until),
+    }
 }
 
 /// Ends all faults.

@@ -115,6 +115,19 @@ impl Layout {
         }
     }
 
+    /// Three full nodes, on which `region` has its own shard from the start.
+    #[must_use]
+    pub fn with_region(region: &str) -> Self {
+        Layout {
+            scenario: Scenario::Full,
+            ids: THREE_NODES,
+            roles: BTreeMap::new(),
+            sharding: sharding(&[region]),
+            removed_region: None,
+            new_regions: Vec::new(),
+        }
+    }
+
     fn light(sim: &Sim, provoked: Option<Defect>) -> Self {
         let turn = usize::try_from(sim.seed % ROLES.len() as u64).unwrap_or(0);
         let roles = ROLES[if provoked.is_some() { 0 } else { turn }];

@@ -22,7 +22,7 @@ pub mod faults;
 pub mod history;
 pub mod invariants;
 pub mod layout;
-mod log_lines;
+pub mod log_lines;
 pub mod network;
 mod newcomer;
 pub mod raft;

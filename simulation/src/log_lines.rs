@@ -4,12 +4,20 @@ use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use tracing::field::Field;
+use tracing::subscriber::DefaultGuard;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
 use crate::sim::Sim;
 
+/// Records the lines of this thread until the result is dropped, if `sim` records its events.
+#[must_use]
+pub fn record(sim: &Arc<Sim>) -> Option<DefaultGuard> {
+    let log_lines = sim.records_events().then(|| LogLines(Arc::clone(sim)));
+    log_lines.map(tracing::subscriber::set_default)
+}
+
 /// Records each line with the number of its node.
-pub(crate) struct LogLines(pub(crate) Arc<Sim>);
+struct LogLines(Arc<Sim>);
 
 impl Subscriber for LogLines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {

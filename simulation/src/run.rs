@@ -10,7 +10,7 @@ use crate::defect::{Defect, Plan};
 use crate::history::{History, Shared};
 use crate::invariants::{self, View};
 use crate::layout::{Layout, Scenario};
-use crate::log_lines::LogLines;
+use crate::log_lines;
 use crate::sim::{CLIENTS, Nanos, SECOND, Sim, SimRuntime};
 use crate::{faults, workload};
 
@@ -40,8 +40,7 @@ pub struct Outcome {
 /// Runs the seed of `sim`, which has not run yet.
 pub(crate) fn run_in(sim: &Arc<Sim>, scenario: Scenario, plan: Plan) -> Outcome {
     let _guard = SimRuntime::enter(sim);
-    let log_lines = sim.records_events().then(|| LogLines(Arc::clone(sim)));
-    let _logging = log_lines.map(tracing::subscriber::set_default);
+    let _logging = log_lines::record(sim);
     let faults_from = 3 * SECOND;
     let heal_from = match plan {
         Plan::Ordinary => faults_from + sim.rng("times").u64(4 * SECOND..16 * SECOND),

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use meridian_mqtt::packet::{Packet, PacketId, QoS};
-use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
+use meridian_mqtt::packet::{Packet, QoS};
+use meridian_simulation::clients::{Client, Environment, Received};
 use meridian_simulation::defect::Plan;
 use meridian_simulation::layout::{Layout, Scenario, THREE_NODES};
 use meridian_simulation::search::on_all_cores;
 use meridian_simulation::sim::{CLIENTS, MS, Nanos, SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
+use crate::support::device::{Tracker, connect};
 use crate::support::{environment_with, range};
 
 const DEVICES: u64 = 8;
@@ -22,43 +23,15 @@ const GROUP: &str = "$share/g/geo/+/+/position";
 /// By topic: the numbers of the positions, in the order of their first arrivals.
 type Arrivals = Arc<Mutex<BTreeMap<String, Vec<u64>>>>;
 
-async fn connect(environment: &Environment, name: &str, expiry_s: u32) -> Client {
-    let sim = &environment.cluster.sim;
-    let mut rng = sim.rng(&format!("{name} {}", sim.now()));
-    loop {
-        let (node, packet) = (
-            environment.cluster.any_node(&mut rng),
-            connect_packet(name, expiry_s == 0, expiry_s, None),
-        );
-        if let Some((client, _)) = Client::open(environment, node, packet).await {
-            return client;
-        }
-        sim.sleep(100 * MS).await;
-    }
-}
-
 /// Sends each position until it is acknowledged. Its number is in its altitude.
 async fn track(environment: Environment, device: u64) {
     let (sim, name) = (&environment.cluster.sim, format!("truck-{device}"));
-    let topic = format!("gps/{}/{name}/position", ["eu", "us"][device as usize % 2]);
-    let mut client = connect(&environment, &name, 0).await;
+    let region = ["eu", "us"][device as usize % 2];
+    let mut tracker = Tracker::connect(&environment, region, &name).await;
     for number in 0..POSITIONS {
         let (ts, lat) = (1_763_990_000 + 10 * number, 50.0 + number as f64 / 1000.0);
         let fix = format!(r#"{{"ts":{ts},"lat":{lat:.3},"lon":25,"alt_m":{number}}}"#);
-        loop {
-            client.send(&publish_packet(
-                &topic,
-                &fix,
-                QoS::AtLeastOnce,
-                false,
-                PacketId::new(1),
-                false,
-            ));
-            match client.receive(sim.now() + 8 * SECOND).await {
-                Received::Packet(Packet::PubAck(ack)) if !ack.reason.is_error() => break,
-                _ => client = connect(&environment, &name, 0).await,
-            }
-        }
+        tracker.send(&fix).await;
         sim.sleep(200 * MS).await;
     }
 }

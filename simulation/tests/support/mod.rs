@@ -1,6 +1,10 @@
 //! Starts a cluster, and reads the seeds that are to run.
 #![allow(unreachable_pub, reason = "a module of several test files")]
 
+pub mod alert_feed;
+pub mod device;
+pub mod failovers;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -22,7 +26,12 @@ pub fn start(sim: &Arc<Sim>) -> Arc<Cluster> {
 /// The same for any nodes.
 pub fn start_with(sim: &Arc<Sim>, layout: Layout) -> Arc<Cluster> {
     let cluster = Cluster::new(sim, layout, Plan::Ordinary);
-    let ids = cluster.ids;
+    start_nodes(&cluster);
+    cluster
+}
+
+fn start_nodes(cluster: &Arc<Cluster>) {
+    let (sim, ids) = (&cluster.sim, cluster.ids);
     for &id in ids {
         cluster.start(id);
     }
@@ -32,7 +41,6 @@ pub fn start_with(sim: &Arc<Sim>, layout: Layout) -> Arc<Cluster> {
     };
     sim.run_until(WAIT_MAX, || ids.iter().all(knows_all));
     assert!(ids.iter().all(knows_all), "a node has not started");
-    cluster
 }
 
 /// A cluster without faults, whose shards have leaders and a history.
@@ -42,7 +50,11 @@ pub fn environment(sim: &Arc<Sim>) -> Environment {
 
 /// The same for any nodes.
 pub fn environment_with(sim: &Arc<Sim>, layout: Layout) -> Environment {
-    let cluster = start_with(sim, layout);
+    environment_of(start_with(sim, layout))
+}
+
+fn environment_of(cluster: Arc<Cluster>) -> Environment {
+    let sim = &cluster.sim;
     sim.run_until(sim.now() + 10 * SECOND, || false);
     Environment {
         cluster,
