@@ -1,5 +1,4 @@
-//! Subscribers that acknowledge many messages without pause. The broker reads their PUBACKs
-//! together.
+//! Subscribers that acknowledge many messages without pause.
 
 use meridian_mqtt::packet::{Ack, Disconnect, Packet, QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
@@ -40,7 +39,6 @@ fn a_subscriber_that_acknowledges_without_pause_gets_all_messages_and_an_answer_
         let got = client.messages_until(MESSAGES.into()).into_iter();
         let numbers: Vec<u16> = got.map(|(_, payload)| payload.parse().unwrap()).collect();
         assert_eq!(numbers, Vec::from_iter(1..=MESSAGES), "{filter}");
-        // It has too few bytes to make the socket readable while PUBACKs gather.
         client.send_packet(&Packet::PingReq).unwrap();
         let answer = Received::Packet(Box::new(Packet::PingResp));
         assert_eq!(client.receive(WAIT), answer, "{filter}");

@@ -325,6 +325,7 @@ pub(super) fn items(
             client_id: choice.client_id.clone(),
             session_epoch: choice.session_epoch,
             content,
+            loss: None,
         };
         Some((home_of(&choice)?, item))
     };

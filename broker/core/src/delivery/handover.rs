@@ -418,6 +418,12 @@ impl<'a> Handover<'a> {
                 continue;
             }
             let to = shards.get(home);
+            // Earlier log formats have no losses.
+            if self.dispatch.offline_queue.ref_policy(shards).is_on {
+                for (offset, item) in &mut items {
+                    item.name_event(&shard.name, *offset);
+                }
+            }
             let admitted = self.dispatch.offline_queue.fit(shard, to, &mut items, upto);
             self.dispatch
                 .count_dropped(DropReason::QueueFull, admitted.left_out as u64);

@@ -18,22 +18,49 @@ pub(super) struct SessionItem {
     pub(super) client_id: String,
     pub(super) session_epoch: u64,
     pub(super) content: ItemContent,
+    /// See [`log::EnqueueItem::loss`].
+    pub(super) loss: Option<Box<log::LostEvents>>,
 }
 
 #[derive(Debug)]
 pub(super) enum ItemContent {
     Copy(Box<log::QueuedMessage>),
     Ref(EventRef),
+    /// A copy for which the queue has no room, with its place among the deliveries of its event.
+    LeftOut {
+        place: String,
+    },
 }
 
 impl SessionItem {
+    /// Lets the session note the loss of this event if the item is a copy that finds no room.
+    pub(super) fn name_event(&mut self, source: &str, offset: Offset) {
+        let ItemContent::Copy(queued) = &self.content else {
+            return;
+        };
+        let at_s = queued
+            .message
+            .as_ref()
+            .map_or(0, |it| it.received_ms.div_euclid(1000));
+        self.loss = Some(Box::new(log::LostEvents {
+            source: source.to_owned(),
+            count: 1,
+            first_offset: offset.0,
+            last_offset: offset.0,
+            first_s: at_s,
+            last_s: at_s,
+        }));
+    }
+
     /// Approximate size in a command if no other item is for the same session.
     pub(super) fn bytes(&self) -> usize {
         let content = match &self.content {
             ItemContent::Copy(queued) => queued.encoded_len(),
             ItemContent::Ref(event) => event.kind.encoded_len(),
+            ItemContent::LeftOut { .. } => 0,
         };
-        self.client_id.len() + content + 32
+        let loss = self.loss.as_ref().map_or(0, |loss| loss.encoded_len());
+        self.client_id.len() + content + loss + 32
     }
 }
 
@@ -47,21 +74,26 @@ pub(super) fn pack(items: impl IntoIterator<Item = SessionItem>) -> Vec<log::Enq
         session_epoch,
         queued: None,
         refs: Some(block.to_log()),
+        loss: None,
     };
     for item in items {
         let session = (item.session_epoch, item.client_id);
-        match item.content {
-            ItemContent::Ref(event) => open.entry(session).or_default().push(&event),
-            ItemContent::Copy(queued) => {
-                packed.extend(open.remove_entry(&session).map(of_block));
-                packed.push(log::EnqueueItem {
-                    client_id: session.1,
-                    session_epoch: session.0,
-                    queued: Some(*queued),
-                    refs: None,
-                });
+        let queued = match item.content {
+            ItemContent::Ref(event) => {
+                open.entry(session).or_default().push(&event);
+                continue;
             }
-        }
+            ItemContent::Copy(queued) => Some(*queued),
+            ItemContent::LeftOut { .. } => None,
+        };
+        packed.extend(open.remove_entry(&session).map(of_block));
+        packed.push(log::EnqueueItem {
+            client_id: session.1,
+            session_epoch: session.0,
+            queued,
+            refs: None,
+            loss: item.loss.map(|loss| *loss),
+        });
     }
     packed.extend(open.into_iter().map(of_block));
     packed
@@ -126,6 +158,7 @@ impl LoggedMessage<'_> {
             client_id: to.session.client_id.as_ref().to_owned(),
             session_epoch,
             content,
+            loss: None,
         }
     }
 }

@@ -9,7 +9,7 @@
 //! several nodes hand over to one queue at the same moment, the queue may exceed the limit
 //! slightly. While memory is short, a connected client whose queue is too long counts as offline.
 //!
-//! References are limited by `apply`, which notes the lost events for the client.
+//! References are limited by `apply`. It notes their losses for the client, and those of copies.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use meridian_shard::{Offset, ShardState, StoredSession, log};
 use parking_lot::Mutex;
 
 use super::items::{ItemContent, RefPolicy, SessionItem};
+use super::parts::place_of;
 use crate::limits::DefaultLimit;
 use crate::router::ShardIndex;
 use crate::shards::{Shard, Shards};
@@ -67,7 +68,7 @@ impl QueueUsage {
 /// Result of applying the limit to the items for one home.
 #[derive(Debug, Default)]
 pub(super) struct QueueAdmission<'a> {
-    /// Number of messages dropped for lack of room.
+    /// Number of messages dropped for lack of room, without those that `apply` notes as lost.
     pub(super) left_out: usize,
     /// See [`log::Enqueue::offline_max`].
     pub(super) refs_max: Option<u64>,
@@ -169,7 +170,7 @@ impl OfflineQueueLimit {
         let mut under_way = self.under_way.lock();
         let mut rooms: HashMap<String, QueueUsage> = HashMap::new();
         let mut expired = Vec::new();
-        items.retain(|(_, item)| {
+        items.retain_mut(|(_, item)| {
             let is_ref = matches!(item.content, ItemContent::Ref(_));
             if is_ref && !self.limits_refs {
                 return true;
@@ -210,7 +211,12 @@ impl OfflineQueueLimit {
             }
             let fits = !room.is_full(self.messages_max) && !is_short;
             room.taken += u64::from(fits);
-            fits || is_ref
+            if !fits && item.loss.is_some() {
+                item.content = ItemContent::LeftOut {
+                    place: place_of(item),
+                };
+            }
+            fits || is_ref || item.loss.is_some()
         });
         let counts = rooms.values().any(|room| room.taken > 0);
         if counts {

@@ -59,6 +59,7 @@ pub(super) fn place_of(item: &SessionItem) -> String {
             (queued.message.as_ref()).is_some_and(|it| it.topic.starts_with(PROTOBUF)),
         ),
         ItemContent::Ref(event) => (event.kind.group.as_str(), event.kind.protobuf),
+        ItemContent::LeftOut { place } => return place.clone(),
     };
     match group {
         "" => unshared_place(&item.client_id, protobuf).into_owned(),
@@ -128,6 +129,7 @@ mod tests {
         SessionItem {
             client_id: format!("{client:04}"),
             session_epoch: 1,
+            loss: None,
             content: ItemContent::Copy(Box::new(log::QueuedMessage {
                 message: Some(message),
                 ..Default::default()

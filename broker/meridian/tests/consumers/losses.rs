@@ -39,16 +39,34 @@ fn assert_notice(message: &Publish, offsets: &[usize]) -> Value {
 }
 
 #[test]
-fn an_offline_device_has_at_most_a_thousand_commands() {
+fn an_offline_device_has_at_most_a_thousand_commands_and_is_told_of_the_others() {
     let node = start("");
     let command: Kind = |number| ("cmd/hel/van/show".to_owned(), number.to_string());
     subscribe_and_leave(&node, "van", &["cmd/hel/van/#"]);
+    let first = kept_events(&node, "hel").end;
     publish(&node, command, 0..1100);
     wait_for_drops(&node, "queue_full", 100);
     let mut van = resume(&node, Version::V311, "van");
     assert_gets(&mut van, 0..1000);
     publish(&node, command, 1100..1101);
     assert_gets(&mut van, 1100..1101);
+    wait_for_client(&node, "van", "lost_events", 100);
+    van.subscribe(&[LOST], QoS::AtLeastOnce);
+    assert_notice(&hold(&mut van), &Vec::from_iter(first + 1000..first + 1100));
+}
+
+#[test]
+fn a_copy_beyond_the_bytes_of_a_queue_is_a_loss_that_is_told() {
+    let node = start("max_queued_bytes = \"1MB\"\n");
+    let large: Kind = |_| ("cmd/hel/van/map".to_owned(), "7".repeat(220_000));
+    subscribe_and_leave(&node, "van", &["cmd/hel/van/#", LOST]);
+    let first = kept_events(&node, "hel").end;
+    publish(&node, large, 0..6);
+    wait_for_client(&node, "van", "lost_events", 2);
+    wait_for_drops(&node, "queue_full", 2);
+    let got = resume(&node, Version::V311, "van").publications_until(5);
+    let notice = got.iter().find(|message| topic(message) == LOST);
+    assert_notice(notice.expect("a notice"), &[first + 4, first + 5]);
 }
 
 #[test]

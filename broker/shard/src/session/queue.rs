@@ -92,15 +92,21 @@ impl StoredSessions {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(queued) = item.queued else {
+        if item.refs.is_some() && item.queued.is_none() {
             return self.enqueue_refs(item, revisions, limits, writes, effects);
+        }
+        let Some(queued) = item.queued else {
+            if let Some(session) = self.current(&item.client_id, item.session_epoch) {
+                session.lose(item.loss, DropReason::QueueFull, writes, effects);
+            }
+            return;
         };
         if let Some(session) = self.current(&item.client_id, item.session_epoch) {
             if session.has_unsubscribed(&queued, revisions.matched) {
                 return;
             }
             let before = session.kept();
-            session.enqueue(queued, limits, writes, effects);
+            session.enqueue(queued, item.loss, limits, writes, effects);
             let after = session.kept();
             self.kept.change(before, after);
         } else if !queued.groups.is_empty() {
@@ -204,6 +210,7 @@ impl StoredSession {
     pub(super) fn enqueue(
         &mut self,
         queued: log::QueuedMessage,
+        loss: Option<log::LostEvents>,
         limits: QueueLimits,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
@@ -213,10 +220,11 @@ impl StoredSession {
             self.drop_expired(limits.now_ms, writes, effects);
         }
         if !self.has_room(bytes, limits) {
-            effects.push(Effect::Dropped {
-                reason: DropReason::QueueFull,
-            });
-            return;
+            let reason = DropReason::QueueFull;
+            return match loss {
+                Some(loss) => self.lose([loss], reason, writes, effects),
+                None => effects.push(Effect::Dropped { reason }),
+            };
         }
         self.put_copy(self.next_seq, queued, writes);
         self.next_seq += 1;

@@ -298,7 +298,7 @@ impl StoredSessions {
                 is_changed |= session.change_subscription(&scan.filter, writes, note);
             }
             for queued in &subscribe.retained {
-                session.enqueue(queued.clone(), limits, writes, effects);
+                session.enqueue(queued.clone(), None, limits, writes, effects);
             }
             if is_changed {
                 session.save(writes);

@@ -66,6 +66,7 @@ impl Consumer {
             session_epoch: self.opened.epoch.0,
             queued: None,
             refs: Some(block.to_log()),
+            loss: None,
         };
         let from = self.shard.state.handed("other").0;
         self.shard.apply(Body::Enqueue(log::Enqueue {

@@ -102,5 +102,6 @@ fn item(input: &mut Unstructured<'_>, session: &log::Session) -> Result<log::Enq
             kinds,
             steps: steps.into(),
         }),
+        loss: None,
     })
 }
