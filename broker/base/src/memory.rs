@@ -45,6 +45,12 @@ impl Memory {
         }
     }
 
+    /// The limit, bytes.
+    #[must_use]
+    pub fn bytes_max(&self) -> u64 {
+        self.max
+    }
+
     /// Whether the process is above its limit.
     #[must_use]
     pub fn is_short(&self) -> bool {

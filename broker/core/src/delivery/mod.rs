@@ -13,6 +13,7 @@
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
 
 mod absent_members;
+mod backlog_budget;
 mod choices;
 mod dispatch;
 mod effects;

@@ -19,6 +19,7 @@ use meridian_base::memory::Memory;
 use meridian_shard::{Offset, ShardState, StoredSession, log};
 use parking_lot::Mutex;
 
+use super::backlog_budget::BacklogBudget;
 use super::items::{ItemContent, RefPolicy, SessionItem};
 use super::parts::place_of;
 use crate::limits::DefaultLimit;
@@ -35,6 +36,7 @@ pub struct OfflineQueueLimit {
     messages_max: u64,
     limits_refs: bool,
     memory: Arc<Memory>,
+    pub(super) budget: BacklogBudget,
     under_way: Mutex<Vec<PendingEnqueues>>,
 }
 
@@ -94,6 +96,7 @@ impl OfflineQueueLimit {
         OfflineQueueLimit {
             messages_max: messages_max.value,
             limits_refs: messages_max.is_given,
+            budget: BacklogBudget::new(memory.bytes_max()),
             memory,
             under_way: Mutex::default(),
         }
@@ -115,14 +118,19 @@ impl OfflineQueueLimit {
 
     /// Whether the references of a group can wait for an offline member without a loss.
     pub(super) fn keeps_all_refs(&self) -> bool {
-        self.refs_max().is_none()
+        !self.limits_refs && !self.memory.is_short()
     }
 
     /// The value of [`log::Enqueue::offline_max`].
     pub(super) fn refs_max(&self) -> Option<u64> {
         match self.memory.is_short() {
             true => Some(0),
-            false => self.limits_refs.then_some(self.messages_max),
+            false if self.limits_refs => Some(self.messages_max),
+            // As many copies would have had room.
+            false => self
+                .budget
+                .length_max()
+                .map(|max| max.max(self.messages_max)),
         }
     }
 

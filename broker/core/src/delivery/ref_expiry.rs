@@ -47,6 +47,8 @@ pub(super) async fn run(
         let Some(now_ms) = source.leader.now_ms() else {
             continue;
         };
+        let homes = subscribed_homes(shards, &dispatch.subscriptions);
+        dispatch.offline_queue.budget.measure(&homes);
         let Some(oldest) = expiry.hold_log() else {
             alarm.report(&source.name, &[], &[]);
             continue;

@@ -25,7 +25,7 @@ const WEIGHED: u64 = 16;
 const WEIGH_EVERY: u64 = 4096;
 /// If there is no room for publishes, the number of events that always stay is divided by this.
 const SHORT: u64 = 16;
-/// Then sessions also lose one of so many parts of their older events at each check.
+/// Without such room, each check deletes this fraction (1/n) of the events that only sessions keep.
 const SHORT_STEPS: u64 = 8;
 /// The alarm is raised when this percentage of a quota is used.
 const ALARM_PERCENT: u32 = 80;
@@ -73,10 +73,10 @@ struct Weight {
     bytes: u64,
 }
 
-/// The offsets below which the events that sessions refer to are a burden.
+/// Offsets that divide the events which sessions refer to, by how soon they must be deleted.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SessionBounds {
-    /// Only these references keep the events.
+    /// Without the references, the log would have deleted the events below this offset.
     pub(crate) spare_below: u64,
     /// The events have reached [`ALARM_PERCENT`] of the quota.
     pub(crate) near_below: u64,

@@ -38,7 +38,9 @@ impl RefQueue {
         self.blocks.is_empty()
     }
 
-    pub(super) fn totals(&self) -> MessageTotals {
+    /// The number and the size of the references.
+    #[must_use]
+    pub fn totals(&self) -> MessageTotals {
         self.totals
     }
 

@@ -1,0 +1,93 @@
+//! Keeps the references of all offline sessions within a part of the memory.
+//!
+//! `queues ─► **backlog budget** ─► offline_queue`. Without it, abandoned sessions would fill the
+//! memory, and then each offline session would lose its new events. With it, only the longest
+//! queues stop growing.
+
+use std::time::{Duration, Instant};
+
+use meridian_base::runtime;
+use parking_lot::Mutex;
+
+use crate::shards::Shard;
+
+/// `limits.max_memory` is divided by this.
+const MEMORY_PARTS: u64 = 8;
+/// Each shard that this node leads asks for a measurement, and one serves them all for this long.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(900);
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct BacklogBudget {
+    bytes_max: u64,
+    measured: Mutex<Option<Instant>>,
+    length_max: Mutex<Option<u64>>,
+}
+
+impl BacklogBudget {
+    pub(super) fn new(memory_bytes_max: u64) -> Self {
+        BacklogBudget {
+            bytes_max: memory_bytes_max / MEMORY_PARTS,
+            measured: Mutex::default(),
+            length_max: Mutex::default(),
+        }
+    }
+
+    /// The length at which the queue of an offline session takes no more references.
+    pub(super) fn length_max(&self) -> Option<u64> {
+        *self.length_max.lock()
+    }
+
+    /// Renews [`BacklogBudget::length_max`] from the queues of all `homes`.
+    pub(super) fn measure(&self, homes: &[&Shard]) {
+        let is_recent = |at| runtime::since(at) < MEASURE_INTERVAL;
+        if self.measured.lock().is_some_and(is_recent) {
+            return;
+        }
+        *self.measured.lock() = Some(runtime::now());
+        let (mut lengths, mut bytes) = (Vec::new(), 0);
+        for home in homes {
+            for session in home
+                .state
+                .lock()
+                .log_readers()
+                .filter(|it| !it.record.connected)
+            {
+                let totals = session.refs.totals();
+                lengths.push(totals.messages);
+                bytes += totals.bytes;
+            }
+        }
+        let all = u128::from(lengths.iter().sum::<u64>());
+        *self.length_max.lock() = (bytes > self.bytes_max).then(|| {
+            let room = all * u128::from(self.bytes_max) / u128::from(bytes);
+            fair_length(lengths, room as u64)
+        });
+    }
+}
+
+/// The largest length to which the queues could be cut, so that they have `room` entries together.
+fn fair_length(mut lengths: Vec<u64>, mut room: u64) -> u64 {
+    lengths.sort_unstable();
+    for (shorter, length) in lengths.iter().enumerate() {
+        let share = room / (lengths.len() - shorter) as u64;
+        if *length > share {
+            return share;
+        }
+        room -= length;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_queues_share_the_room_that_the_short_ones_leave() {
+        assert_eq!(fair_length(vec![600, 10, 600], 1000), 495);
+        assert_eq!(fair_length([vec![1; 100], vec![5000]].concat(), 1000), 900);
+        assert_eq!(fair_length(vec![300, 400, 5000], 1000), 350);
+        assert_eq!(fair_length(vec![500, 500], 1000), u64::MAX);
+    }
+}
