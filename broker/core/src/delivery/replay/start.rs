@@ -72,6 +72,10 @@ impl ReplayStart {
         if let Ok(ago) = humantime::parse_duration(text) {
             return Ok(ReplayStart::Time(now_ms.saturating_sub(in_ms(ago)).max(0)));
         }
+        // It would pass for the id of an event, and has no time zone.
+        if humantime::parse_rfc3339(&format!("{text}T00:00:00Z")).is_ok() {
+            return Err(ReplayRefusal::Unreadable);
+        }
         if let Ok(time) = humantime::parse_rfc3339(text) {
             let at_ms = in_ms(time.duration_since(UNIX_EPOCH).unwrap_or_default());
             let is_past = at_ms <= now_ms + in_ms(CLOCK_MARGIN);
@@ -196,6 +200,7 @@ mod tests {
                 behind(&[("us-east#8", 12), ("hel", 9)]),
             ),
             ("", Err(ReplayRefusal::Unreadable)),
+            ("2026-12-28", Err(ReplayRefusal::Unreadable)),
             ("-2h", Err(ReplayRefusal::Unreadable)),
             ("hel-1,", Err(ReplayRefusal::Unreadable)),
             ("1970-01-01T00:00:02-05:00", Err(ReplayRefusal::Unreadable)),
