@@ -1,4 +1,4 @@
-"""Does what programs do that were written for release 4864ffe."""
+"""Does what programs do that were written for release 0.1."""
 
 import json
 import os

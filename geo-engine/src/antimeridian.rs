@@ -193,7 +193,7 @@ mod tests {
         let route = Fence::from_geojson(text, 1).expect("a fence");
         assert!(has(&route, 179.5, -17.75) && has(&route, -179.5, -17.25));
         assert!(!has(&route, 0.0, -17.5));
-        // Release 4864ffe reads it as it is drawn.
+        // Release 0.1 reads it as it is drawn.
         assert!(Fence::is_new_in_kind(text));
         let former = Fence::from_record(text, 1, false).expect("a fence");
         assert!(has(&former, 0.0, -17.5));

@@ -156,7 +156,7 @@ impl GeoEngine {
     /// Has every message count, and not only new positions: alarm, ignition and battery by
     /// themselves, and the time that passes between messages. The error of the receiver is part of
     /// each decision, unless [`Settings::max_speed_mps`] is off. `None`: the rules of release
-    /// 56a3658, which has no `stops` either.
+    /// 0.2, which has no `stops` either.
     pub fn count_every_message(&mut self, stops: Option<StopRules>) {
         self.stop_rules = stops;
         self.generation += 1;
@@ -176,7 +176,7 @@ impl GeoEngine {
     }
 
     /// Whether the next fixes end each visit with an alert. Otherwise a visit ends without one if
-    /// the fence does not apply in the new region of the device, as in release 4864ffe.
+    /// the fence does not apply in the new region of the device, as in release 0.1.
     pub fn report_every_exit(&mut self, every: bool) {
         self.reports_every_exit = every;
     }

@@ -64,7 +64,7 @@ fn has_text_for_number(text: &str) -> bool {
 /// Returns whether the Feature was changed.
 ///
 /// This is done before a fence is stored, and not when it is read from the log: nodes of
-/// release 4864ffe refuse such texts, and must read the same fence.
+/// release 0.1 refuse such texts, and must read the same fence.
 fn read_numbers(feature: &mut JsonMembers<'_>) -> bool {
     feature.change("properties", |properties| {
         let mut properties = JsonMembers::read(properties).ok()?;

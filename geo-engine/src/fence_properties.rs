@@ -13,7 +13,7 @@ use crate::schedule::FenceSchedule;
 pub(crate) struct FenceProperty {
     pub(crate) name: &'static str,
     pub(crate) form: Form,
-    /// Whether release 4864ffe keeps it without effect.
+    /// Whether release 0.1 keeps it without effect.
     is_extended: bool,
     /// Puts a value into the fence.
     read: fn(&mut Fence, Given<'_>) -> Result<()>,
@@ -82,13 +82,13 @@ pub(crate) const PROPERTIES: &[FenceProperty] = &[
     property!("id", Form::Other("text")),
 ];
 
-/// Names of the properties that release 4864ffe keeps without effect.
+/// Names of the properties that release 0.1 keeps without effect.
 pub fn extended_properties() -> impl Iterator<Item = &'static str> {
     let extended = PROPERTIES.iter().filter(|property| property.is_extended);
     extended.map(|property| property.name)
 }
 
-/// Sets the fields of `fence`. Without `extended`, only those that release 4864ffe has.
+/// Sets the fields of `fence`. Without `extended`, only those that release 0.1 has.
 pub(crate) fn read_properties(
     fence: &mut Fence,
     properties: &Map<String, Value>,

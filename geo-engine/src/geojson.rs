@@ -35,7 +35,7 @@ impl Fence {
         Self::from_record(text, rev, true)
     }
 
-    /// Whether a Feature means something else to release 4864ffe, or nothing.
+    /// Whether a Feature means something else to release 0.1, or nothing.
     #[must_use]
     pub fn is_new_in_kind(text: &str) -> bool {
         let fences = [false, true].map(|extended| Self::from_record(text, 0, extended));
@@ -45,7 +45,7 @@ impl Fence {
         former != present
     }
 
-    /// Parses a Feature of the log. Without `extended`, release 4864ffe has accepted it, and
+    /// Parses a Feature of the log. Without `extended`, release 0.1 has accepted it, and
     /// all replicas must read it as that release does.
     ///
     /// # Errors

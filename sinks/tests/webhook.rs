@@ -283,7 +283,7 @@ async fn failed_and_timed_out_requests_are_retried_in_order() {
     assert_eq!(first_arrivals, all);
 }
 
-/// By convention, a receiver drops a request whose id it knows. Receivers for release 4864ffe
+/// By convention, a receiver drops a request whose id it knows. Receivers for release 0.1
 /// compare `Meridian-Delivery` with the `event_id` of the first event.
 #[tokio::test]
 async fn a_receiver_that_drops_known_deliveries_gets_every_event() {

@@ -54,7 +54,7 @@ impl GeoEngine {
     }
 
     /// Whether the next reports are compared with all neighbours, or only with the nearest, as
-    /// release 4864ffe does. In a crowd, that release reports devices that stay where they are.
+    /// release 0.1 does. In a crowd, that release reports devices that stay where they are.
     pub fn compare_all_neighbours(&mut self, all: bool) {
         if let Some(proximity) = &mut self.proximity {
             proximity.compares_all = all;
@@ -127,7 +127,7 @@ impl Proximity {
     }
 
     /// The devices that are near to `to` and not to `from`, and the reverse. Of the devices near to
-    /// each place, only the nearest count, as in release 4864ffe.
+    /// each place, only the nearest count, as in release 0.1.
     fn compare_nearest(
         &self,
         device: &str,
@@ -227,7 +227,7 @@ mod tests {
 
     /// Replicas of both releases apply the same entries.
     #[test]
-    fn without_a_request_the_nearest_neighbours_count_as_in_4864ffe() {
+    fn without_a_request_the_nearest_neighbours_count_as_in_release_0_1() {
         let mut engine = engine();
         engine.set_proximity(Some(100.0));
         for number in 0..=ALERTS_MAX {

@@ -1,7 +1,7 @@
 //! The additions to the tables of the first migration: trips and vehicles in `alerts`,
 //! `corrections`, `figures`.
 //!
-//! They are no migration for two reasons. Sinks of release 56a3658 stop at a migration that they do
+//! They are no migration for two reasons. Sinks of release 0.2 stop at a migration that they do
 //! not know, and must continue during an upgrade. And a user that may only insert rows must
 //! continue, too: the sink then writes what the tables can take, and its notice has the statements
 //! for the rest.

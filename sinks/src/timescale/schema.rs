@@ -13,7 +13,7 @@ use crate::sink::SinkError;
 const MIGRATIONS: [(&str, &str); 1] = [("tables", include_str!("migrations/0001_tables.sql"))];
 
 /// The table of messages. It is no migration, because only a sink with topics needs it: the sinks
-/// of release 4864ffe can continue with the other tables.
+/// of release 0.1 can continue with the other tables.
 const MESSAGES: &str = include_str!("messages.sql");
 
 /// Key of the advisory lock for schema changes: `MERIDIAN` in ASCII.

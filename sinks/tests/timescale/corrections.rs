@@ -234,7 +234,7 @@ async fn the_tables_get_corrections_and_figures_although_events_does_not_name_th
     );
 }
 
-/// Creates the tables as the releases 4864ffe and 56a3658 do.
+/// Creates the tables as the releases 0.1 and 0.2 do.
 fn released_tables() -> Postgres {
     let postgres = Postgres::start();
     postgres.query(include_str!(

@@ -55,7 +55,7 @@ impl Watch {
              data of all shards",
             late.join(", ")
         );
-        let next_step = "give all nodes this release and the same [backup]; `meridian backup \
+        let next_step = "give all nodes the same release and the same [backup]; `meridian backup \
                          schedule` on the leader of the shard shows its error";
         (node.cluster.problems).report(STALLED, "", reason, next_step.to_owned());
     }

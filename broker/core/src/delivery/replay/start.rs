@@ -25,7 +25,7 @@ pub enum ReplayRefusal {
     NeedsQos,
     #[error("a session may replay {0} filters at a time: subscribe when these have caught up")]
     TooMany(usize),
-    #[error("a replay in a persistent session needs this release on all nodes: upgrade them")]
+    #[error("a replay in a persistent session needs release 0.4 on all nodes: upgrade them")]
     OlderNodes,
     #[error("the start is in the future: check the clock of the client")]
     Future,
