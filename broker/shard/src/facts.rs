@@ -216,11 +216,4 @@ impl ClusterFacts {
         let facts = facts.take_while(move |(key, _)| key.starts_with(&prefix));
         facts.map(|(key, value)| (key.as_str(), value))
     }
-
-    /// The JSON of all facts whose keys begin with `prefix`, as far as this release can read it.
-    #[must_use]
-    pub fn json_below<T: DeserializeOwned>(&self, prefix: &str) -> Vec<T> {
-        let read = |value| serde_json::from_slice(value).ok();
-        self.below(prefix).filter_map(read).collect()
-    }
 }

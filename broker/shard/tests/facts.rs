@@ -85,7 +85,9 @@ fn a_fact_is_a_record_of_its_own_until_it_is_deleted() {
     let entries = [("x-1", "ann"), ("x-20", "bob"), ("y", "eve")];
     let entries = entries.map(|(key, value)| facts::put_json(key, &value));
     let mut meta = apply(&mut store, entries);
-    assert_eq!(meta.facts().json_below::<String>("x-"), ["ann", "bob"]);
+    let values = meta.facts().values_below("x-".to_owned());
+    let names = values.filter_map(|(_, value)| Some(value.parsed::<String>()?.to_string()));
+    assert_eq!(Vec::from_iter(names), ["ann", "bob"]);
 
     let mut written = MemoryStore::default();
     meta.apply(&facts::put_numbers("z", &[3, 4]), &mut written);
