@@ -152,6 +152,16 @@ impl<'a, R: TableRecord> Table<'a, R> {
         self.remove_among(&ids, is_meant).await
     }
 
+    /// Like [`Table::remove_where`] for a condition on the id alone. It parses no other record.
+    pub async fn remove_by_ids(
+        &self,
+        is_meant: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<(), TableError> {
+        let meant = Records::new(&self.meta.lock(), self.scope).with_ids::<R>(is_meant);
+        let ids = Vec::from_iter(meant.into_iter().map(|(id, _)| id));
+        self.remove_among(&ids, &|_, _| true).await
+    }
+
     /// Removes the records about the devices with these keys.
     pub async fn remove_of_devices(&self, keys: &HashSet<String>) -> Result<(), TableError> {
         self.remove_where(&|id, record| record.device(id).is_some_and(|key| keys.contains(key)))
@@ -202,7 +212,8 @@ impl<'a, R: TableRecord> Table<'a, R> {
     }
 
     fn displaced_by(&self, wanted: &[(String, Arc<R>)]) -> Result<Vec<String>, TableError> {
-        let stored = Records::new(&self.meta.lock(), Scope::cluster()).counted::<R>();
+        let stored =
+            Records::new(&self.meta.lock(), Scope::cluster()).with_ids::<R>(&R::is_counted);
         let [stored, wanted] = [&stored[..], wanted].map(|records| {
             let counted = records.iter().filter(|(id, _)| R::is_counted(id));
             Vec::from_iter(counted.map(|(id, record)| Occupant::new(id, &**record, self.accounts)))

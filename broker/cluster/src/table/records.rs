@@ -45,9 +45,12 @@ impl<'a> Records<'a> {
             .filter_map(move |(id, value)| Some((id, self.covered(value)?)))
     }
 
-    /// The records that count against the limits. The others are not parsed.
-    pub(super) fn counted<R: TableRecord>(self) -> Vec<(String, Arc<R>)> {
-        let values = self.values::<R>("").filter(|(id, _)| R::is_counted(id));
+    /// The records for whose ids `is_meant` holds. The others are not parsed.
+    pub(super) fn with_ids<R: TableRecord>(
+        self,
+        is_meant: &dyn Fn(&str) -> bool,
+    ) -> Vec<(String, Arc<R>)> {
+        let values = self.values::<R>("").filter(|(id, _)| is_meant(id));
         values
             .filter_map(|(id, value)| Some((id.to_owned(), self.covered(value)?)))
             .collect()

@@ -2,6 +2,7 @@
 //!
 //! `connection ─► receipts ─► **fate** ─► meta group`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +10,15 @@ use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_cluster::table::TableError;
 use meridian_core::command_receipts::CommandReceipt;
+use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use meridian_queries::device_states::view;
 use meridian_queries::questions::QueryFailure;
 
-use super::record::{CommandRecipient, CommandRecord, id_in_key, of_device};
+use super::record::{CommandRecipient, CommandRecord, device_in_id, id_in_key, of_device};
 
+/// Devices whose receipts are written at the same time.
+const DEVICES_MAX: usize = 32;
 /// Pause while the meta group has no leader.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The clock of the node that took a command may be ahead by this, milliseconds.
@@ -29,7 +33,8 @@ enum FateError {
     Table(#[from] TableError),
 }
 
-/// Records receipts until the node stops. Without a leader they wait, in their order.
+/// Records receipts until the node stops. Without a leader they wait. Those of one device keep
+/// their order.
 pub(crate) async fn record_receipts(node: Arc<Node>) {
     loop {
         let receipts = node.broker.command_receipts.take().await;
@@ -37,11 +42,39 @@ pub(crate) async fn record_receipts(node: Arc<Node>) {
         while !node.cluster.meta.catch_up().await {
             runtime::sleep(RETRY_DELAY).await;
         }
+        // Each write waits for this node's copy, so a job's receipts must not wait for each other.
+        let mut by_device: BTreeMap<&str, Vec<&CommandReceipt>> = BTreeMap::new();
         for receipt in &receipts {
-            while let Err(error) = record(&node, receipt).await {
-                tracing::debug!(%error, "Could not record the fate of a command yet");
-                runtime::sleep(RETRY_DELAY).await;
+            by_device
+                .entry(device_of(receipt))
+                .or_default()
+                .push(receipt);
+        }
+        for part in Vec::from_iter(by_device.into_values()).chunks(DEVICES_MAX) {
+            let mut writes = Vec::new();
+            for of_device in part {
+                writes.push(record_in_order(&node, of_device));
             }
+            futures::future::join_all(writes).await;
+        }
+    }
+}
+
+/// The name of the device whose command a receipt is about; empty if it names no command.
+fn device_of(receipt: &CommandReceipt) -> &str {
+    match receipt {
+        CommandReceipt::Acknowledged { key, .. } => id_in_key(key)
+            .and_then(device_in_id)
+            .map_or("", device_name),
+        CommandReceipt::Answered { device, .. } => device,
+    }
+}
+
+async fn record_in_order(node: &Node, receipts: &[&CommandReceipt]) {
+    for receipt in receipts {
+        while let Err(error) = record(node, receipt).await {
+            tracing::debug!(%error, "Could not record the fate of a command yet");
+            runtime::sleep(RETRY_DELAY).await;
         }
     }
 }

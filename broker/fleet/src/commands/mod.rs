@@ -83,5 +83,7 @@ pub async fn list(
 /// Deletes the records of the commands to the devices with these keys.
 pub async fn erase(node: &Node, devices: &HashSet<String>) -> Result<(), CommandListError> {
     let commands = node.table::<CommandRecord>(Scope::cluster());
-    Ok(commands.remove_of_devices(devices).await?)
+    // Jobs can have 100,000 commands, which must not all be parsed while the state is locked.
+    let is_meant = |id: &str| record::device_in_id(id).is_some_and(|key| devices.contains(key));
+    Ok(commands.remove_by_ids(&is_meant).await?)
 }

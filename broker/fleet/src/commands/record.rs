@@ -76,10 +76,7 @@ impl TableRecord for CommandRecord {
     }
 
     fn device<'a>(&'a self, id: &'a str) -> Option<&'a str> {
-        match id.strip_prefix(JOB_MARK) {
-            Some(rest) => rest.split_once('/').map(|(_, device)| device),
-            None => id.rsplit_once('/').map(|(device, _)| device),
-        }
+        device_in_id(id)
     }
 
     fn time_ms(&self) -> i64 {
@@ -155,6 +152,14 @@ impl CommandRecord {
 /// The record id of the command of a job to the device with this key.
 pub(crate) fn id_in_job(job: &str, device_key: &str) -> String {
     format!("{JOB_MARK}{job}/{device_key}")
+}
+
+/// The key of the device in the id of a record.
+pub(super) fn device_in_id(id: &str) -> Option<&str> {
+    match id.strip_prefix(JOB_MARK) {
+        Some(rest) => rest.split_once('/').map(|(_, device)| device),
+        None => id.rsplit_once('/').map(|(device, _)| device),
+    }
 }
 
 /// The record id in the key of a command's fact, which messages and exactly-once ids carry.
