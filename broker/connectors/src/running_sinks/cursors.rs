@@ -240,8 +240,7 @@ impl CursorStore for OfSink {
                 .all
                 .shards
                 .named(name)?
-                .state
-                .lock()
+                .outline()
                 .sink_cursor(&self.sink);
             let noted = noted.and_then(|noted| noted.get(name)).copied();
             Some((name.clone(), logged.max(noted)?))

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, notice, reply, request};
-use meridian_raft::{PeerStatus, RequestError, Transport, long_copy};
+use meridian_proto::cluster::v1::{self, notice};
+use meridian_raft::{PeerStatus, Transport};
 use meridian_shard::log;
 use parking_lot::RwLock;
 use prost::Message as _;
@@ -22,7 +22,6 @@ use self::interest::{OtherInterests, OwnInterest};
 use crate::call::{Call, CallError, DrainCall, call_node};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Levels, SubscribedLevels};
-use crate::shards::CommandRefusal;
 
 /// Interval between two checks whether a node that does not answer is there at all, and the silence
 /// after which it counts as away.
@@ -240,31 +239,6 @@ impl Peers {
             .map(|node| self.call(*node, call.clone(), timeout));
         let results = join_all(calls).await;
         others.iter().copied().zip(results).collect()
-    }
-
-    /// Sends a request to another node.
-    ///
-    /// # Errors
-    /// [`CommandRefusal`] tells whether the node was certainly not reached, or may have been.
-    pub async fn ask(
-        &self,
-        node: NodeId,
-        request: request::Body,
-        timeout: Duration,
-    ) -> Result<reply::Body, CommandRefusal> {
-        let request = v1::Request {
-            body: Some(request),
-        };
-        let bytes = request.encoded_len();
-        let request = long_copy(bytes, move || Bytes::from(request.encode_to_vec()));
-        match self.transport.request(node, request, timeout).await {
-            Ok(reply) => v1::Reply::decode(reply)
-                .ok()
-                .and_then(|reply| reply.body)
-                .ok_or(CommandRefusal::Unknown),
-            Err(RequestError::Unsent { .. }) => Err(CommandRefusal::Unavailable),
-            Err(_) => Err(CommandRefusal::Unknown),
-        }
     }
 
     fn notify(&self, node: NodeId, notice: Bytes) {

@@ -120,7 +120,7 @@ pub struct Shard {
     pub name: String,
     /// Its state on this replica, or only its outline. Locked only briefly. Other crates read it
     /// through [`Shard::outline`] and [`Shard::replica`].
-    pub state: Arc<Mutex<ShardState>>,
+    pub(crate) state: Arc<Mutex<ShardState>>,
     /// The leader's checks before a command enters the log. Locked before `state`.
     pub admission: Arc<Mutex<Admission>>,
     /// Its newest events.

@@ -13,10 +13,7 @@ pub enum HistoryQueryError {
     /// The text continues the name of the parameter `cursor`.
     #[error("must be the meta.cursor of an earlier answer")]
     WrongCursor,
-    #[error(
-        "the history is not ready: it begins when all nodes run this release, and first takes over \
-         the event logs; try again later"
-    )]
+    #[error("the history is not ready: it is still taking over the event logs; try again later")]
     NotReady,
     #[error(transparent)]
     Shard(#[from] QueryFailure),
