@@ -49,6 +49,12 @@ impl fmt::Debug for Versions {
 }
 
 impl Versions {
+    /// Those of a command that only asks nodes for their status. A node switches to the version
+    /// that its peer writes, so a question must not name a newer one than release 0.3 begins with.
+    pub(crate) fn of_stranger() -> Self {
+        Self::of_release(5, READ)
+    }
+
     pub(crate) fn of_release(written: u32, read: u32) -> Self {
         Versions {
             written: Arc::new(AtomicU32::new(written)),
@@ -267,6 +273,18 @@ mod tests {
                 assert!(reason.contains(name), "{reason}");
                 assert!(reason.contains("0.3 first, or stop all nodes"), "{reason}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stranger_is_answered_and_switches_no_node_to_another_version() {
+        for (written, read) in [(5, 5), (5, 6), (6, 6), (READ, READ)] {
+            let node = release(written, read);
+            assert_eq!(
+                meet(Versions::of_stranger(), node.clone()).await,
+                (true, true)
+            );
+            assert_eq!(node.written(), written);
         }
     }
 

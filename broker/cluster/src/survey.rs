@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_core::call::call_address;
+use meridian_core::call::{CallError, call_address};
 use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, StoppedGroup, Transport};
 
@@ -40,6 +40,8 @@ pub(super) enum SurveyAnswer {
     Witness(Vec<ClusterId>),
     /// A node that gives no clear answer, for this reason.
     Unclear(String),
+    /// A node of a cluster with this name whose status cannot be read, as that of release 0.2.
+    Unreadable,
 }
 
 impl SurveyAnswer {
@@ -48,6 +50,7 @@ impl SurveyAnswer {
         match call_address(stranger, address, StatusCall, ANSWER_TIMEOUT).await {
             Ok(status) => SurveyAnswer::of(&status),
             Err(error) if finds_no_node(&error, address) => SurveyAnswer::Nothing,
+            Err(CallError::Unexpected) => SurveyAnswer::Unreadable,
             Err(error) => SurveyAnswer::Unclear(error.reason_at(address)),
         }
     }
@@ -182,7 +185,7 @@ impl Survey {
                 SurveyAnswer::Member { cluster, .. } => clusters.extend(*cluster),
                 SurveyAnswer::Replaced { successor, .. } => clusters.extend(*successor),
                 SurveyAnswer::Witness(serving) => clusters.extend(serving.iter().copied()),
-                SurveyAnswer::Nothing | SurveyAnswer::Unclear(_) => {}
+                SurveyAnswer::Nothing | SurveyAnswer::Unclear(_) | SurveyAnswer::Unreadable => {}
             }
         }
         Replacement {
@@ -201,6 +204,10 @@ fn objection(address: &str, answer: &SurveyAnswer, beginning: Beginning<'_>) -> 
         SurveyAnswer::Nothing => return None,
         SurveyAnswer::Unclear(reason) => format!(
             "a node answers, but not whether it serves ({reason}): correct this, and start the node"
+        ),
+        SurveyAnswer::Unreadable => format!(
+            "the node at {address} belongs to a cluster of this name, and runs a release whose \
+             status this one cannot read: stop that node, or upgrade it"
         ),
         SurveyAnswer::Witness(serving) => format!(
             "the witness at {address} has just heard from the cluster {}, which serves clients: repair the network to it",
@@ -260,6 +267,19 @@ mod tests {
         assert!(!serves(|report| report.waiting_for.push("meta".into())));
         assert!(!serves(|report| report.groups[0].raft.leader = None));
         assert_eq!(SurveyAnswer::of(&founder()), SurveyAnswer::Nothing);
+    }
+
+    #[test]
+    fn a_node_of_an_old_release_objects_also_where_a_refusal_would_not() {
+        let objects = |answer| {
+            let mut survey = Survey(vec![("n:1".to_owned(), answer)]);
+            survey.disregard_refusals(&["n:1".to_owned()].into());
+            !survey.objections(Beginning::WithoutLog).is_empty()
+        };
+        assert!(objects(SurveyAnswer::Unreadable));
+        assert!(!objects(SurveyAnswer::Unclear(
+            "another cluster".to_owned()
+        )));
     }
 
     #[test]

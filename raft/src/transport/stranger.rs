@@ -35,7 +35,7 @@ impl Transport {
             cluster: cluster.to_owned(),
             node: STRANGER,
             run: random(),
-            versions: Versions::default(),
+            versions: Versions::of_stranger(),
         };
         let (handler, newcomer) = (Arc::new(NoopHandler), JoinState::new(true));
         Self::new(own, None, String::new(), tls, handler, newcomer, None)
