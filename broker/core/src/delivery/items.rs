@@ -65,9 +65,10 @@ impl SessionItem {
 }
 
 /// Converts items for a command. The references for a session become one item, unless a copy is
-/// between them.
+/// between them. So do its lost copies, which are of one shard and in the order of their events.
 pub(super) fn pack(items: impl IntoIterator<Item = SessionItem>) -> Vec<log::EnqueueItem> {
-    let mut packed = Vec::new();
+    let mut packed: Vec<log::EnqueueItem> = Vec::new();
+    let mut place_of_losses = BTreeMap::new();
     let mut open: BTreeMap<(u64, String), RefBlock> = BTreeMap::new();
     let of_block = |((session_epoch, client_id), block): (_, RefBlock)| log::EnqueueItem {
         client_id,
@@ -84,9 +85,24 @@ pub(super) fn pack(items: impl IntoIterator<Item = SessionItem>) -> Vec<log::Enq
                 continue;
             }
             ItemContent::Copy(queued) => Some(*queued),
-            ItemContent::LeftOut { .. } => None,
+            ItemContent::LeftOut { .. } => {
+                let earlier = place_of_losses
+                    .get(&session)
+                    .and_then(|at: &usize| packed[*at].loss.as_mut());
+                if let Some((earlier, next)) = earlier.zip(item.loss.as_deref()) {
+                    earlier.count += next.count;
+                    earlier.last_offset = next.last_offset;
+                    earlier.first_s = earlier.first_s.min(next.first_s);
+                    earlier.last_s = earlier.last_s.max(next.last_s);
+                    continue;
+                }
+                None
+            }
         };
         packed.extend(open.remove_entry(&session).map(of_block));
+        if queued.is_none() {
+            place_of_losses.insert(session.clone(), packed.len());
+        }
         packed.push(log::EnqueueItem {
             client_id: session.1,
             session_epoch: session.0,

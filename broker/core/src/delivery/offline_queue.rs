@@ -118,7 +118,7 @@ impl OfflineQueueLimit {
 
     /// Whether the references of a group can wait for an offline member without a loss.
     pub(super) fn keeps_all_refs(&self) -> bool {
-        !self.limits_refs && !self.memory.is_short()
+        self.refs_max().is_none()
     }
 
     /// The value of [`log::Enqueue::offline_max`].
