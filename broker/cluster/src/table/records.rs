@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_auth::Scope;
+use meridian_auth::{RecordOwner, Scope};
 use meridian_shard::MetaState;
 use meridian_shard::facts::{ClusterFacts, FactValue};
 
@@ -28,6 +28,16 @@ impl<'a> Records<'a> {
     #[must_use]
     pub fn get<R: TableRecord>(self, id: &str) -> Option<Arc<R>> {
         self.covered(self.facts.value(&key_of::<R>(id))?)
+    }
+
+    /// Whether the id has a record. For the cluster's own work it parses nothing, and so also
+    /// finds a record that this release cannot read.
+    #[must_use]
+    pub fn contains<R: TableRecord>(self, id: &str) -> bool {
+        match self.scope.covers(&RecordOwner::Cluster) {
+            true => self.facts.value(&key_of::<R>(id)).is_some(),
+            false => self.get::<R>(id).is_some(),
+        }
     }
 
     /// All records of a kind, by id.

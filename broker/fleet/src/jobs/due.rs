@@ -17,9 +17,11 @@ const CONDITIONAL_EXPIRY_MS: i64 = 60_000;
 /// The keys of the devices of a job that have no command yet, sorted.
 pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
     let devices = roster::devices(node, &job.id).into_iter();
-    let commands = node.table::<CommandRecord>(Scope::cluster());
-    let is_waiting = |device: &String| commands.get(&id_in_job(&job.id, device)).is_none();
-    devices.filter(is_waiting).collect()
+    node.records(Scope::cluster(), |all| {
+        let is_waiting =
+            |device: &String| !all.contains::<CommandRecord>(&id_in_job(&job.id, device));
+        devices.filter(is_waiting).collect()
+    })
 }
 
 /// The command for the device with this key, if the device meets the conditions of the job.

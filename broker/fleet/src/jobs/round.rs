@@ -105,17 +105,17 @@ impl<'a> JobRound<'a> {
         let mut jobs = node.table::<JobRecord>(Scope::cluster()).list();
         jobs.retain(|job| job.completed_ts.is_none());
         for job in jobs {
-            let unconfirmed = node.records(Scope::cluster(), |all| {
-                let commands = all.below::<CommandRecord>(&id_in_job(&job.id, ""));
-                let sending = commands.filter(|(_, command)| command.sending);
-                Vec::from_iter(sending.map(|(id, command)| (id.to_owned(), command)))
-            });
-            for (id, command) in unconfirmed {
-                if let Err(error) = self.turn.settle(&id, &command).await {
+            for device in roster::devices(node, &job.id) {
+                // One by one, because parsing all of them takes too long to keep the state locked.
+                let id = id_in_job(&job.id, &device);
+                let command = node.table::<CommandRecord>(Scope::cluster()).get(&id);
+                if let Some(command) = command.filter(|command| command.sending)
+                    && let Err(error) = self.turn.settle(&id, &command).await
+                {
                     self.failure = Some(error);
                 }
+                tokio::task::coop::consume_budget().await;
             }
-            tokio::task::yield_now().await;
         }
     }
 
@@ -192,7 +192,7 @@ impl<'a> JobRound<'a> {
         command.has_session = node.broker.dispatch.subscriptions.wants_queued(&message);
         let plan = |known: Records<'_>| {
             still_running(known, job)?;
-            let is_new = known.get::<CommandRecord>(&id).is_none();
+            let is_new = !known.contains::<CommandRecord>(&id);
             is_new.then(|| put_entry(&id, &command))
         };
         if !self.turn.change(plan).await? {
