@@ -15,7 +15,7 @@ def add_users(nodes):
     """Adds an admin, and returns the name of one dispatcher for each node."""
     done(nodes[0], "PUT", f"users/{ADMIN}", {"password": "secret", "role": "admin"})
     users = [f"desk-{number}" for number in range(len(nodes))]
-    for node, user in zip(nodes, users):
+    for node, user in zip(nodes, users, strict=True):
         done(nodes[0], "PUT", f"users/{user}", {"password": "secret", "role": "dispatcher"}, ADMIN)
         until(lambda node=node, user=user: call(node, "GET", "session", user=user)[1].get("user"))
     return users
@@ -47,7 +47,7 @@ def at_once(callers, method, path, body=None):
 def callers(tmp_path_factory):
     folder = tmp_path_factory.mktemp("records")
     with mail_server(folder / "smtp") as smtp, running(folder, 3, smtp.config) as nodes:
-        yield list(zip(nodes, add_users(nodes)))
+        yield list(zip(nodes, add_users(nodes), strict=True))
 
 
 def test_the_first_acknowledgement_counts_on_all_nodes(callers):

@@ -1,17 +1,15 @@
-//! Reads past alerts without pages: one by its id, or all of a range of times.
+//! Reads one past alert by its id.
 
 use std::io;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_auth::Scope;
 use meridian_node::node::Node;
 use meridian_proto::v1;
-use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
 use meridian_shard::{Offset, log};
 
 use super::event_log::ShardEventLog;
-use super::{HistoryQueryError, TimeRange, events, stored};
+use super::{HistoryQueryError, events, stored};
 
 /// The shard and the offset in the id of an event.
 pub fn place_in_id(event_id: &str) -> Option<(&str, Offset)> {
@@ -57,28 +55,6 @@ fn logged(node: &Node, shard: &str, offset: Offset) -> io::Result<Option<v1::Ale
         Some(log::event::Body::Alert(alert)) => Some(alert.clone()),
         _ => None,
     }))
-}
-
-/// Calls `add` with `result` and each alert in `range`, oldest first, until it breaks. With
-/// `fence`, it gets only the alerts of that fence.
-pub async fn fold<T: Send + 'static>(
-    node: &Node,
-    scope: &Scope,
-    fence: Option<String>,
-    range: TimeRange,
-    mut result: T,
-    mut add: impl FnMut(&mut T, v1::Alert) -> ControlFlow<()> + Send + 'static,
-) -> Result<T, HistoryQueryError> {
-    let scope = scope.clone();
-    let read = move |history: &HistoryReader<'_>| {
-        let of = fence.as_deref().map_or(AlertsOf::Fleet, AlertsOf::Fence);
-        let [from, to] = [range.since_ms, range.until_ms.saturating_add(1)].map(EventPlace::before);
-        history.alerts(of, &from..&to, false, &mut |alert| {
-            !scope.has_region(&alert.region) || add(&mut result, alert).is_continue()
-        });
-        result
-    };
-    stored::read(node, read).await
 }
 
 #[cfg(test)]
