@@ -117,7 +117,7 @@ struct RunResult {
     violations: Vec<String>,
     within_steps: BTreeMap<&'static str, u32>,
     steps: u64,
-    /// Of the states of all replicas at the end.
+    /// Fingerprints of the states of all replicas at the end.
     fingerprints: Vec<u64>,
 }
 

@@ -126,7 +126,7 @@ impl OfflineQueueLimit {
         match self.memory.is_short() {
             true => Some(0),
             false if self.limits_refs => Some(self.messages_max),
-            // As many copies would have had room.
+            // The budget never allows fewer references than a queue may have copies.
             false => self
                 .budget
                 .length_max()
