@@ -379,7 +379,7 @@ export interface components {
       duration_ms: number | null;
       fence_name: string | null;
       limit_mps: number | null;
-      place: null | components['schemas']['ReportPlace'];
+      place: components['schemas']['ReportPlace'] | null;
       since: number;
       speed_mps: number | null;
     };
@@ -397,7 +397,7 @@ export interface components {
     TripRow: {
       arrival: number | null;
       departure: number;
-      destination: null | components['schemas']['ReportPlace'];
+      destination: components['schemas']['ReportPlace'] | null;
       distance_m: number;
       duration_ms: number | null;
       origin: components['schemas']['ReportPlace'];
