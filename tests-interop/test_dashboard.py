@@ -263,7 +263,9 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
 
     # The answer of a node that has deleted its oldest days.
     short = {"data": [], "meta": {"cursor": None, "log_since": int(yesterday.timestamp() * 1000)}}
-    page.route(re.compile(r"/trips\?"), lambda route: route.fulfill(json=short))
+    page.route(re.compile(r"/devices/.*/trips\?"), lambda route: route.fulfill(json=short))
+    page.route(re.compile(r"/reports/trips\?"), lambda route: route.fulfill(
+        json=route.fetch().json() | {"log_since": short["meta"]["log_since"]}))
     show(yesterday - timedelta(days=2))
     expect(page.get_by_text(re.compile(r"^Complete since .*2:00"))).to_be_visible()
     expect(page.get_by_text("No trip on that day.")).to_have_count(0)
