@@ -27,7 +27,7 @@ export default defineConfig(
       'max-lines': ['error', 500],
     },
   },
-  { files: ['src/i18n/??.ts', 'src/api/schemas.ts'], rules: { 'max-lines': 'off' } },
+  { files: ['src/i18n/texts/*.ts', 'src/api/schemas.ts'], rules: { 'max-lines': 'off' } },
   { files: ['**/*.test.ts'], rules: { 'max-lines-per-function': 'off' } },
   { files: ['src/service-worker.js'], languageOptions: { globals: globals.serviceworker } },
 );

@@ -1,7 +1,7 @@
 // Reads the OpenAPI document from standard input, and prints src/api/schemas.ts: the types of the
-// schemas that src/api/types.ts names. The descriptions stay in the document.
+// schemas that the sources name. The descriptions stay in the document.
 
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import process from 'node:process';
 import { json } from 'node:stream/consumers';
 import openapiTS, { astToString } from 'openapi-typescript';
@@ -22,7 +22,9 @@ function addNamed(text, pattern) {
   }
 }
 
-addNamed(readFileSync('src/api/types.ts', 'utf8'), /Schemas\['(\w+)'\]/g);
+for (const file of readdirSync('src', { recursive: true }).sort()) {
+  if (/\.tsx?$/.test(file)) addNamed(readFileSync(`src/${file}`, 'utf8'), /Schemas\['(\w+)'\]/g);
+}
 const nodes = await openapiTS({ ...document, paths: {}, components: { schemas } });
 const types = nodes.filter((node) => node.name?.text === 'components');
 const text = astToString(types, { formatOptions: { removeComments: true } });

@@ -7,7 +7,7 @@ import { PALETTES, type Theme } from './map/theme';
 const TEXT_MIN = 4.5;
 const MARK_MIN = 3;
 
-/** What stands on what, by the names of `styles.css`. */
+/** What stands on what, by the names of `styles/colours.css`. */
 const TEXTS: Record<string, string[]> = {
   text: ['page', 'panel', 'raised', 'accent-soft'],
   quiet: ['page', 'panel', 'raised', 'accent-soft', 'bad-soft', 'risk-soft'],
@@ -28,7 +28,7 @@ const MARKS: Record<string, string[]> = {
 
 /** The colours of a theme. The dark one overrides those of the light one. */
 function colours(theme: Theme): Record<string, string> {
-  const css = readFileSync(`${import.meta.dirname}/styles.css`, 'utf8');
+  const css = readFileSync(`${import.meta.dirname}/styles/colours.css`, 'utf8');
   const blocks = [...css.matchAll(/^:root(\[data-theme='dark'\])? \{(.*?)^\}/gms)];
   const used = blocks.filter(([, isDark]) => !isDark || theme === 'dark');
   const pairs = used.flatMap(([, , text]) => [...text!.matchAll(/--([\w-]+): (#\w{6});/g)]);

@@ -4,7 +4,7 @@
 import type { Feature, Geometry } from 'geojson';
 import type { components } from './schemas';
 
-type Schemas = components['schemas'];
+export type Schemas = components['schemas'];
 
 /** `T`, of which the page does not need the members `K`. */
 type Optional<T, K extends keyof T> = Omit<T, K> & Partial<Pick<T, K>>;

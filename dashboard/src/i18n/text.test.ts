@@ -1,14 +1,13 @@
 import { expect, it } from 'vitest';
 
-import { en } from './en';
 import { type Key, TEXTS, preferredLanguage, translator } from './text';
 
 const placeholders = (text: string) =>
   new Set([...text.matchAll(/\{(\w+)/g)].map((found) => found[1]));
 
 it.each(Object.entries(TEXTS))('every text in %s has the values of the English one', (_, texts) => {
-  for (const key of Object.keys(en) as Key[]) {
-    expect([key, placeholders(texts[key])]).toEqual([key, placeholders(en[key])]);
+  for (const key of Object.keys(TEXTS.en) as Key[]) {
+    expect([key, placeholders(texts[key])]).toEqual([key, placeholders(TEXTS.en[key])]);
   }
 });
 

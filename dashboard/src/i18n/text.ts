@@ -1,12 +1,43 @@
 // Texts in the user's language: `{name}` is replaced by a value, and `{count|hour|hours}` by the
 // word that fits the number.
 
-import { de } from './de';
-import { en } from './en';
-import { es } from './es';
-import { fr } from './fr';
+import * as access from './texts/access';
+import * as alerts from './texts/alerts';
+import * as commands from './texts/commands';
+import * as customer from './texts/customer';
+import * as demo from './texts/demo';
+import * as fences from './texts/fences';
+import * as fleet from './texts/fleet';
+import * as frame from './texts/frame';
+import * as mqtt from './texts/mqtt';
+import * as operations from './texts/operations';
+import * as past from './texts/past';
+import * as problems from './texts/problems';
+import * as reports from './texts/reports';
+import * as rules from './texts/rules';
+import * as settings from './texts/settings';
+import * as vehicles from './texts/vehicles';
 
-export type Key = keyof typeof en;
+const textsIn = (language: Language) => ({
+  ...access[language],
+  ...alerts[language],
+  ...commands[language],
+  ...customer[language],
+  ...demo[language],
+  ...fences[language],
+  ...fleet[language],
+  ...frame[language],
+  ...mqtt[language],
+  ...operations[language],
+  ...past[language],
+  ...problems[language],
+  ...reports[language],
+  ...rules[language],
+  ...settings[language],
+  ...vehicles[language],
+});
+
+export type Key = keyof ReturnType<typeof textsIn>;
 export type Language = 'en' | 'de' | 'es' | 'fr';
 export type Values = Record<string, string | number>;
 export type Translate = (key: Key, values?: Values) => string;
@@ -17,7 +48,14 @@ export const LANGUAGES: Record<Language, string> = {
   es: 'Español',
   fr: 'Français',
 };
-export const TEXTS: Record<Language, Record<Key, string>> = { en, de, es, fr };
+export const TEXTS: Record<Language, Record<Key, string>> = {
+  en: textsIn('en'),
+  de: textsIn('de'),
+  es: textsIn('es'),
+  fr: textsIn('fr'),
+};
+
+export const isKey = (key: string): key is Key => key in TEXTS.en;
 
 /** The first supported one of the browser's languages. */
 export function preferredLanguage(wanted: readonly string[]): Language {

@@ -3,9 +3,8 @@
 // GET /api/v1/problems ─► **problems** ─► page
 
 import type { ClusterProblem } from '../api/types';
-import { en } from '../i18n/en';
 import type { Format } from '../i18n/format';
-import type { Key, Translate } from '../i18n/text';
+import { type Translate, isKey } from '../i18n/text';
 
 /** Something that the page can do about a problem. */
 export type Remedy = { do: 'undrain'; node: number } | { do: 'resume' | 'test'; sink: string };
@@ -17,8 +16,6 @@ export interface Worded {
   details: string[];
   remedy?: Remedy;
 }
-
-const isKey = (key: string): key is Key => key in en;
 
 export function worded(problem: ClusterProblem, t: Translate, format: Format): Worded {
   const { code, severity, text, values } = problem;

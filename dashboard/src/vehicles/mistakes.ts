@@ -1,7 +1,6 @@
 // The mistakes in a file of vehicles, in the user's language.
 
-import { en } from '../i18n/en';
-import type { Key, Translate } from '../i18n/text';
+import { type Translate, isKey } from '../i18n/text';
 import { ICONS } from './descriptions';
 
 interface LineMistake {
@@ -21,7 +20,7 @@ export function mistakesInWords(document: object, t: Translate): string[] {
     const key = `fault.${code}`;
     const values = { value, max, first: String(first_line), icons: ICONS.join(', ') };
     // A node of a later release may know further mistakes.
-    const fault = key in en ? t(key as Key, values) : code;
+    const fault = isKey(key) ? t(key, values) : code;
     return t(column ? 'table.cell' : 'table.line', {
       line: String(line),
       column: column ?? '',
