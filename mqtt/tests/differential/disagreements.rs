@@ -23,6 +23,11 @@ pub(super) const RMQTT_ACCEPTS: &[Disagreement] = &[
         "10 L 'MQTT' 05 22 003c 00 'c'",
         "will retain without a will [MQTT-3.1.2-13]",
     ),
+    (
+        Fresh,
+        "10 L 'MQTT' 03 02 003c 'c'",
+        "the name of MQTT 3.1.1 with the level of 3.1 [MQTT-3.1.2-2]",
+    ),
     (Server(V311), "38 L 'a'", "dup with qos 0 [MQTT-3.3.1-2]"),
     (Server(V5), "c0 80 00", "a padded length [MQTT-1.5.5-1]"),
     (

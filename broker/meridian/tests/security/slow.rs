@@ -172,10 +172,13 @@ fn s18_a_connected_client_gets_a_whole_burst_and_an_offline_client_a_limited_que
     drop(reader);
     broker.until("the reader is offline", || session()["connected"] == false);
     publish_numbers(&mut publisher, 0..3000);
+    // The PUBACK of a message does not wait for the queues of its subscribers.
+    broker.until("the queue has refused the rest", || {
+        broker.metrics().contains("reason=\"queue_full\"} 2000")
+    });
     let mut reader = persistent(&broker, "reader", false);
     reader.messages_until(1000);
     assert_eq!(reader.messages(Duration::from_millis(300)), []);
-    assert!(broker.metrics().contains("reason=\"queue_full\"} 2000"));
 }
 
 /// Packet identifiers of a queue repeat after 65,535 messages.
