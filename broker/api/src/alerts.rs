@@ -4,7 +4,7 @@ use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
 use meridian_auth::Scope;
-use meridian_core::vehicles::CurrentVehicles;
+use meridian_core::vehicles::FleetDescriptions;
 use meridian_fleet::acknowledgements::AcknowledgementIndex;
 use meridian_fleet::places::PlaceFences;
 use meridian_gateways::http::HttpProblem;
@@ -60,7 +60,7 @@ pub(crate) struct AlertSelection {
     fence: Option<String>,
     kind: Option<String>,
     group: Option<String>,
-    vehicles: CurrentVehicles,
+    vehicles: FleetDescriptions,
 }
 
 impl AlertSelection {

@@ -19,7 +19,7 @@ const RECHECK_INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub struct CurrentAccounts {
-    users: Arc<ClusterAccounts>,
+    pub(crate) users: Arc<ClusterAccounts>,
     rules: Arc<ClusterRules>,
     /// Notified when connections may have lost or gained rights.
     changed: Arc<Notify>,

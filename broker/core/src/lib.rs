@@ -24,6 +24,7 @@ pub mod references;
 pub mod replicas;
 pub mod router;
 pub mod session;
+pub mod severity;
 pub mod shards;
 pub mod spans;
 pub mod sys;

@@ -1,6 +1,6 @@
-//! This node's vehicles, for the alerts that leave it.
+//! This node's vehicles and severities, for the alerts that leave it.
 //!
-//! `meta group ─► **current vehicles** ─► subscribers, sinks, API`. The event log has no vehicles:
+//! `meta group ─► **descriptions** ─► subscribers, sinks, API`. The event log has no vehicles:
 //! the replicas of a shard would see different ones. An alert gets its vehicle when it is read.
 
 use std::sync::Arc;
@@ -10,35 +10,51 @@ use meridian_shard::log::event::Body;
 use meridian_shard::vehicles::{Vehicle, Vehicles};
 use parking_lot::RwLock;
 
-/// The vehicles of the meta group, behind a lock of their own. No other lock is taken while it is
-/// held, so callers may have a shard locked.
-#[derive(Debug, Clone, Default)]
-pub struct CurrentVehicles(Arc<RwLock<Vehicles>>);
+use crate::severity::{AlertSeverity, Severities};
 
-impl CurrentVehicles {
+/// The vehicles and severities of the meta group, behind locks of their own. No lock of a shard is
+/// taken while one is held, so callers may have a shard locked.
+#[derive(Debug, Clone, Default)]
+pub struct FleetDescriptions {
+    vehicles: Arc<RwLock<Vehicles>>,
+    severities: Arc<RwLock<Severities>>,
+}
+
+impl FleetDescriptions {
     pub(crate) fn replace(&self, vehicles: Vehicles) {
         // Freed after the lock is released.
-        let _former = std::mem::replace(&mut *self.0.write(), vehicles);
+        let _former = std::mem::replace(&mut *self.vehicles.write(), vehicles);
+    }
+
+    pub(crate) fn replace_severities(&self, severities: Severities) {
+        *self.severities.write() = severities;
+    }
+
+    /// The severity of an alert, by the present choices of its company.
+    #[must_use]
+    pub fn severity_of(&self, alert: &v1::Alert) -> AlertSeverity {
+        self.severities.read().of(alert)
     }
 
     /// All vehicles, as they are now.
     #[must_use]
     pub fn all(&self) -> Vehicles {
-        self.0.read().clone()
+        self.vehicles.read().clone()
     }
 
     /// The vehicle of a device.
     #[must_use]
     pub fn of(&self, region: &str, device: &str) -> Option<Arc<Vehicle>> {
-        self.0.read().of(region, device)
+        self.vehicles.read().of(region, device)
     }
 
-    /// A copy of an alert with its vehicle.
+    /// A copy of an alert with its vehicle and its severity.
     #[must_use]
     pub fn add_to(&self, alert: &v1::Alert) -> v1::Alert {
         let vehicle = self.of(&alert.region, &alert.device);
         v1::Alert {
             vehicle: vehicle.and_then(|vehicle| vehicle.in_alert()).map(Box::new),
+            severity: Some(self.severity_of(alert).as_str().to_owned()),
             ..alert.clone()
         }
     }

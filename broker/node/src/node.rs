@@ -25,7 +25,7 @@ use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_core::shards::{Shard, Shards};
-use meridian_core::vehicles::CurrentVehicles;
+use meridian_core::vehicles::FleetDescriptions;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_shard::log;
@@ -140,7 +140,7 @@ pub struct RunIdentity {
 impl Node {
     /// The vehicles of the devices.
     #[must_use]
-    pub fn vehicles(&self) -> &CurrentVehicles {
+    pub fn vehicles(&self) -> &FleetDescriptions {
         &self.broker.dispatch.subscriptions.vehicles
     }
 

@@ -4,7 +4,7 @@
 
 use meridian_auth::Scope;
 use meridian_core::shards::Shard;
-use meridian_core::vehicles::CurrentVehicles;
+use meridian_core::vehicles::FleetDescriptions;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
@@ -59,7 +59,12 @@ impl DeviceSelection {
     }
 
     /// Whether it selects the device with this name.
-    pub(crate) fn has(&self, vehicles: &CurrentVehicles, name: &str, device: &DeviceView) -> bool {
+    pub(crate) fn has(
+        &self,
+        vehicles: &FleetDescriptions,
+        name: &str,
+        device: &DeviceView,
+    ) -> bool {
         meets(&self.0, vehicles, name, device)
     }
 
@@ -175,7 +180,7 @@ impl ShardQuery for v1::DeviceListQuery {
 
 fn meets(
     wanted: &v1::DeviceConditions,
-    vehicles: &CurrentVehicles,
+    vehicles: &FleetDescriptions,
     name: &str,
     device: &DeviceView,
 ) -> bool {

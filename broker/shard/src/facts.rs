@@ -73,6 +73,10 @@ pub const REPORT_SCHEDULE: &str = "report-schedule-";
 pub const REPORTS_SENT: &str = "reports-sent-";
 /// Prefix, by alert: its acknowledgement, as JSON.
 pub const ACKNOWLEDGED: &str = "acknowledged-";
+/// Prefix, by alert: a critical alert, as JSON.
+pub const CRITICAL_ALERT: &str = "critical-alert-";
+/// Prefix, by tenant: its severities of alerts, as JSON. Those of the provider have the bare prefix.
+pub const SEVERITIES: &str = "severities-";
 /// Prefix, by day, `/` and node: the usage of all tenants, as rows of a name and numbers.
 pub const TENANT_USAGE: &str = "tenant-usage-";
 

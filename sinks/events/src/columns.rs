@@ -263,8 +263,10 @@ columns! { Alert as alert:
     "trip_started_ts": Optional Time = alert.trip_started_ts_ms;
     /// In `deviceStopped`: length of that trip, metres
     "trip_m": Optional Number = alert.trip_m;
-    /// The vehicle, as it is described when the alert is sent
+    /// The vehicle, as it was described at the time of the alert
     "vehicle": Optional Vehicle = alert.vehicle.as_deref();
+    /// `info`, `warning` or `critical`
+    "severity": Optional Text = alert.severity.as_deref();
 }
 
 columns! { Correction as correction:

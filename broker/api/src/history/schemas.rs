@@ -147,6 +147,10 @@ pub(crate) struct AlertAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     vehicle: Option<AlertVehicle>,
+    /// `info`, `warning` or `critical`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = meridian_core::severity::AlertSeverity)]
+    severity: Option<String>,
     /// Time at which the broker received the fix, epoch milliseconds.
     #[schema(value_type = i64)]
     received_ts: Long,
@@ -320,6 +324,7 @@ mod tests {
             dwell_ms: Some(1),
             trip_started_ts_ms: Some(1),
             trip_m: number,
+            severity: Some("critical".to_owned()),
             vehicle: Some(Box::new(v1::VehicleRef {
                 name: Some(text()),
                 plate: Some(text()),

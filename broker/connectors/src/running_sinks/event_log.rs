@@ -14,7 +14,7 @@ use meridian_base::clock::wall_ms;
 use meridian_core::router::topic;
 use meridian_core::shards::{Exports, Shard, Shards};
 use meridian_core::spans;
-use meridian_core::vehicles::CurrentVehicles;
+use meridian_core::vehicles::FleetDescriptions;
 use meridian_proto::sink::v1::{Message, UserProperty};
 use meridian_shard::{Offset, event_id, log, only_clears};
 use meridian_sinks::{
@@ -34,7 +34,7 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct ShardEvents {
     shards: Arc<Shards>,
     scope: DestinationScope,
-    vehicles: CurrentVehicles,
+    vehicles: FleetDescriptions,
     /// The shards that this node has been without, each with the beginning of its log when the
     /// replica came. `None` until then.
     gained: Mutex<BTreeMap<String, Option<u64>>>,
@@ -47,14 +47,14 @@ impl ShardEvents {
         ShardEvents {
             shards,
             scope,
-            vehicles: CurrentVehicles::default(),
+            vehicles: FleetDescriptions::default(),
             gained: Mutex::default(),
         }
     }
 
     /// Adds these vehicles to the alerts that a sink reads.
     #[must_use]
-    pub(crate) fn with_vehicles(self, vehicles: CurrentVehicles) -> Self {
+    pub(crate) fn with_vehicles(self, vehicles: FleetDescriptions) -> Self {
         ShardEvents { vehicles, ..self }
     }
 
@@ -213,7 +213,7 @@ fn content(
     offset: u64,
     event: &log::Event,
     topics: &[TopicSelector],
-    vehicles: &CurrentVehicles,
+    vehicles: &FleetDescriptions,
 ) -> Option<Content> {
     match event.body.as_ref()? {
         log::event::Body::Position(position) => {

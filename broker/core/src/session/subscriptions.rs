@@ -25,7 +25,7 @@ use super::shared::SharedStrategy;
 use crate::router::{
     RoutedMessage, ShardIndex, alert_topic, correction_topic, figures_topic, position_topic, topic,
 };
-use crate::vehicles::CurrentVehicles;
+use crate::vehicles::FleetDescriptions;
 
 /// The group of recipients to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,7 +156,7 @@ pub struct Subscriptions {
     /// For each home shard, the revision up to which its sessions' subscriptions are in `tree`.
     known: watch::Sender<Vec<u64>>,
     /// Added to the alerts for subscribers.
-    pub vehicles: CurrentVehicles,
+    pub vehicles: FleetDescriptions,
 }
 
 impl Subscriptions {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_proto::NodeId;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
-use meridian_shard::facts::DEVICES_BY_TENANT;
+use meridian_shard::facts::{DEVICES_BY_TENANT, SEVERITIES};
 use meridian_shard::{
     Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences, Reads,
     Rows, ShardState, Writes, log, take_only_fences,
@@ -20,8 +20,9 @@ use super::answers::KeptAnswers;
 use super::replica_use::ReplicaUse;
 use super::unapplied::Unapplied;
 use crate::accounts::CurrentAccounts;
+use crate::severity::Severities;
 use crate::spans;
-use crate::vehicles::CurrentVehicles;
+use crate::vehicles::FleetDescriptions;
 
 /// Receives the effects of each applied batch, in log order, before any waiter is answered.
 pub trait EffectSink: Send + Sync + 'static {
@@ -184,7 +185,7 @@ pub struct MetaMachine {
     state: Arc<Mutex<MetaState>>,
     catalog: FenceCatalog,
     changed: watch::Sender<u64>,
-    vehicles: CurrentVehicles,
+    vehicles: FleetDescriptions,
     accounts: CurrentAccounts,
 }
 
@@ -200,14 +201,14 @@ impl MetaMachine {
             state,
             catalog,
             changed,
-            vehicles: CurrentVehicles::default(),
+            vehicles: FleetDescriptions::default(),
             accounts: CurrentAccounts::default(),
         }
     }
 
     /// Keeps `vehicles` equal to those of the state.
     #[must_use]
-    pub fn updating(self, vehicles: CurrentVehicles) -> Self {
+    pub fn updating(self, vehicles: FleetDescriptions) -> Self {
         MetaMachine { vehicles, ..self }
     }
 
@@ -250,6 +251,13 @@ impl MetaMachine {
             self.vehicles.replace(state.vehicles().clone());
             return reply;
         }
+        if (entry.fact.as_ref()).is_some_and(|fact| fact.key.starts_with(SEVERITIES)) {
+            let mut state = self.state.lock();
+            let reply = state.apply(&entry, store);
+            self.vehicles
+                .replace_severities(Severities::read(state.facts(), &self.accounts.users));
+            return reply;
+        }
         let Some(put) = entry.put_fences.take() else {
             return self.state.lock().apply(&entry, store);
         };
@@ -286,6 +294,8 @@ impl StateMachine for MetaMachine {
     fn restore(&mut self, reader: &StateReader) {
         let restored = MetaState::restore(&StateSource(reader), self.catalog.clone());
         self.vehicles.replace(restored.vehicles().clone());
+        self.vehicles
+            .replace_severities(Severities::read(restored.facts(), &self.accounts.users));
         self.accounts.restore(&StateSource(reader));
         // The former state may have many fences, which are freed when it is unlocked.
         let _former = std::mem::replace(&mut *self.state.lock(), restored);

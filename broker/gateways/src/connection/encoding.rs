@@ -152,6 +152,7 @@ struct AlertFields {
     trip_started_ts: Option<i64>,
     trip_m: Option<f64>,
     vehicle: Option<VehicleFields>,
+    severity: Option<String>,
     received_ts: i64,
 }
 
@@ -240,6 +241,7 @@ impl From<AlertFields> for Alert {
             reason: alert.reason,
             trip_started_ts_ms: alert.trip_started_ts,
             trip_m: alert.trip_m,
+            severity: alert.severity,
             vehicle: alert.vehicle.map(vehicle).map(Box::new),
             received_ts_ms: alert.received_ts,
         }
@@ -320,6 +322,7 @@ mod tests {
             position: Some(fix()),
             dwell_ms: Some(60_000),
             reason: Some("moved".to_owned()),
+            severity: Some("critical".to_owned()),
             vehicle: Some(Box::new(VehicleRef {
                 plate: Some("ABC-123".to_owned()),
                 ..Default::default()
