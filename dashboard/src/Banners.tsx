@@ -4,8 +4,9 @@ import { useEffect, useState } from 'react';
 
 import type { Reach } from './api/failover';
 import type { Alert } from './api/types';
+import { CriticalBanner } from './alerts/CriticalBanner';
 import { arrivalOf } from './alerts/unseen';
-import { isUrgent, sentence } from './alerts/words';
+import { isAnnounced, sentence } from './alerts/words';
 import { useShared } from './context';
 import { link, useRoute } from './route';
 import { useWords } from './settings';
@@ -21,6 +22,7 @@ export function Banners({ reach }: { reach: Reach }) {
   const isNew = useValue(newVersion);
   return (
     <div className="banners">
+      <CriticalBanner />
       {reach !== 'answers' && (
         <p className="banner bad" role="alert">
           {t(`reach.${reach}`)}
@@ -46,7 +48,7 @@ export function Banners({ reach }: { reach: Reach }) {
   );
 }
 
-/** The newest urgent alert, for some seconds. Screen readers say it, too. */
+/** The newest announced alert, for some seconds. Screen readers say it, too. */
 function NewestAlert() {
   const { session } = useShared();
   const { t, format } = useWords();
@@ -54,7 +56,7 @@ function NewestAlert() {
   const alerts = useValue(session.alerts);
   const [opened] = useState(() => Date.now());
   const [hidden, setHidden] = useState('');
-  const newest: Alert | undefined = alerts.find(isUrgent);
+  const newest: Alert | undefined = alerts.find(isAnnounced);
   const isShown =
     newest && newest.event_id !== hidden && arrivalOf(newest) > opened && page !== 'alerts';
   const id = isShown ? newest.event_id : '';

@@ -7,11 +7,19 @@ import { link } from './link';
 
 export { link };
 
-export const PAGES = ['fleet', 'fences', 'alerts', 'reports', 'operations', 'access'] as const;
+export const PAGES = [
+  'fleet',
+  'fences',
+  'alerts',
+  'reports',
+  'mqtt',
+  'operations',
+  'access',
+] as const;
 export type PageName = (typeof PAGES)[number];
 
 export const hasMap = (page: PageName): boolean =>
-  !['reports', 'operations', 'access'].includes(page);
+  !['reports', 'mqtt', 'operations', 'access'].includes(page);
 
 export interface Route {
   page: PageName;

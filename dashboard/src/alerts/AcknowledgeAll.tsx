@@ -55,6 +55,7 @@ function Question({ asked, onClose }: { asked: Alert[]; onClose: () => void }) {
   return (
     <Dialog title={t('alerts.acknowledgeAll.ask', { count })} onClose={onClose}>
       <p>{t('alerts.acknowledgeAll.effect')}</p>
+      {session.critical.get().length > 0 && <p>{t('alerts.acknowledgeAll.critical')}</p>}
       {asked.length > count && <p>{t('alerts.acknowledgeAll.limit', { count })}</p>}
       {done !== null && <progress aria-label={t('alerts.acknowledged')} max={count} value={done} />}
       <ErrorText text={error} />

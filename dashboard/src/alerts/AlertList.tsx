@@ -11,8 +11,9 @@ import { VirtualList } from '../ui/VirtualList';
 import { useValue } from '../ui/observable';
 import { AcknowledgeAll } from './AcknowledgeAll';
 import { markSeen } from './seen';
+import { isCritical, isOpen, severityOf } from './severity';
 import { type Held, arrivalOf, hold, withoutWaiting } from './unseen';
-import { isUrgent, kindOf, sentence } from './words';
+import { kindOf, sentence } from './words';
 
 const ROW_PX = 72;
 
@@ -26,6 +27,8 @@ const ICONS = {
 interface Props {
   /** The alerts that pass the filter, newest first. */
   alerts: Alert[];
+  /** Open critical alerts. They come first, and never wait. */
+  pinned: Alert[];
   isLoading: boolean;
   /** Alerts that arrived after this time are new. */
   seenMs: number;
@@ -33,7 +36,7 @@ interface Props {
   onChoose: (alert: Alert) => void;
 }
 
-export function AlertList({ alerts, isLoading, seenMs, chosen, onChoose }: Props) {
+export function AlertList({ alerts, pinned, isLoading, seenMs, chosen, onChoose }: Props) {
   const { session } = useShared();
   const { t } = useWords();
   const acknowledged = useValue(session.acknowledged);
@@ -41,7 +44,10 @@ export function AlertList({ alerts, isLoading, seenMs, chosen, onChoose }: Props
   const box = useRef<HTMLDivElement>(null);
   const { shown, isWaiting, release } = useWaiting(alerts, box);
   const waiting = alerts.length - shown.length;
-  const newestMs = shown.reduce((newest, alert) => Math.max(newest, arrivalOf(alert)), 0);
+  const newestMs = [...pinned, ...shown].reduce(
+    (newest, alert) => Math.max(newest, arrivalOf(alert)),
+    0,
+  );
   useSeen(newestMs);
   const lastNew = shown.findLastIndex((alert) => arrivalOf(alert) > seenMs);
   const firstSeen = lastNew < 0 ? undefined : shown[lastNew + 1];
@@ -49,7 +55,7 @@ export function AlertList({ alerts, isLoading, seenMs, chosen, onChoose }: Props
     <div className="alert-list" data-waiting={isWaiting} ref={box}>
       <div className="above">
         <p className="quiet" role="status">
-          {isLoading ? t('loading') : t('alerts.count', { count: shown.length })}
+          {isLoading ? t('loading') : t('alerts.count', { count: pinned.length + shown.length })}
         </p>
         {waiting > 0 && (
           <button type="button" className="chip primary" onClick={release}>
@@ -57,12 +63,12 @@ export function AlertList({ alerts, isLoading, seenMs, chosen, onChoose }: Props
           </button>
         )}
         {mayAcknowledge && (
-          <AcknowledgeAll alerts={shown.filter(({ event_id }) => !(event_id in acknowledged))} />
+          <AcknowledgeAll alerts={shown.filter((alert) => isOpen(alert, acknowledged))} />
         )}
       </div>
       <VirtualList
         label={t('page.alerts')}
-        items={shown}
+        items={[...pinned, ...shown]}
         rowPx={ROW_PX}
         keyOf={(alert) => alert.event_id}
         chosen={chosen}
@@ -140,12 +146,13 @@ function Row({ alert, isNew, isDone }: { alert: Alert; isNew: boolean; isDone: b
   const { t, format } = useWords();
   return (
     <>
-      <span className={isUrgent(alert) && !isDone ? 'kind urgent' : 'kind'}>
+      <span className={isDone ? 'kind' : `kind ${severityOf(alert)}`}>
         <Icon name={ICONS[kindOf(alert.type)]} />
       </span>
       <span className="row-text">
         <span className="two-lines">{sentence(alert, t, format)}</span>
         <span className="quiet">
+          {isCritical(alert) && <b className="level">{t('level.critical')} · </b>}
           <time>{format.time(alert.ts)}</time>
           {isDone && ` · ${t('alerts.acknowledged')}`}
           {isNew && !isDone && <b className="new"> · {t('alerts.new')}</b>}

@@ -23,6 +23,8 @@ import { EVERYTHING, type Filter, fromQuery, passes, RANGES_H, toQuery } from '.
 import { askToNotify } from './notify';
 import { notifyState, unsubscribe } from './push';
 import { seenUntilMs } from './seen';
+import { SeverityChoices } from './SeverityChoices';
+import { isOpen, severityOf } from './severity';
 import { type Kind, TYPES, sentence } from './words';
 
 const NEAR_ZOOM = 13;
@@ -40,13 +42,17 @@ export function AlertsPage() {
   const isLoading = useEarlier(session, filter.hours);
   const since = now - filter.hours * HOUR_MS;
   const completeSinceMs = useAlertsCompleteSince(session, since);
+  const critical = useValue(session.critical);
+  const criticalIds = new Set(critical.map(({ event_id }) => event_id));
   const shown = alerts.filter(
     (alert) =>
       alert.ts >= since &&
       passes(alert, filter) &&
-      !(filter.isOpen && alert.event_id in acknowledged),
+      !criticalIds.has(alert.event_id) &&
+      (!filter.isOpen || isOpen(alert, acknowledged)),
   );
-  const chosen = item ? alerts.find((alert) => alert.event_id === item) : undefined;
+  const isChosen = ({ event_id }: Alert) => event_id === item;
+  const chosen = item ? (alerts.find(isChosen) ?? critical.find(isChosen)) : undefined;
   useEffect(() => {
     if (chosen?.position) map?.showPlace([chosen.position.lon, chosen.position.lat], NEAR_ZOOM);
     map?.setChosenFence(chosen?.fence?.id ?? null);
@@ -60,20 +66,15 @@ export function AlertsPage() {
   return (
     <>
       <div className="panel-top">
-        <div className="title">
-          <h1>{t('page.alerts')}</h1>
-          <AlertRules />
-          <NotifySwitch filter={filter} />
-        </div>
-        <NotifyHint />
-        <Filters filter={filter} />
+        <Tools filter={filter} />
         <CompleteSince ms={completeSinceMs} />
-        <SinceLastVisit filter={filter} seenMs={seenMs} />
+        <LongerRange filter={filter} seenMs={seenMs} />
       </div>
       {chosen && <Chosen key={chosen.event_id} alert={chosen} />}
       <AlertList
         key={toQuery(filter)}
         alerts={shown}
+        pinned={critical.filter((alert) => passes(alert, filter))}
         isLoading={isLoading}
         seenMs={seenMs}
         chosen={item}
@@ -83,15 +84,45 @@ export function AlertsPage() {
   );
 }
 
-/** Leads to a longer time range if the user has been away for longer than the shown one. */
-function SinceLastVisit({ filter, seenMs }: { filter: Filter; seenMs: number }) {
+/** The title, the buttons and the filters. A phone shows the filters on demand. */
+function Tools({ filter }: { filter: Filter }) {
+  const { t } = useWords();
+  const [isUnfolded, setUnfolded] = useState(toQuery(filter) !== '');
+  return (
+    <>
+      <div className="title">
+        <h1>{t('page.alerts')}</h1>
+        <button
+          type="button"
+          className="chip unfold"
+          aria-expanded={isUnfolded}
+          onClick={() => setUnfolded(!isUnfolded)}
+        >
+          {t('alerts.filters')}
+        </button>
+        <NotifySwitch filter={filter} />
+      </div>
+      <NotifyHint />
+      <div className="alert-tools">
+        <AlertRules />
+        <SeverityChoices />
+      </div>
+      <div className="folded-on-phone" data-unfolded={isUnfolded}>
+        <Filters filter={filter} />
+      </div>
+    </>
+  );
+}
+
+/** Leads to a longer time range if it may have open alerts, or some that the user has not seen. */
+function LongerRange({ filter, seenMs }: { filter: Filter; seenMs: number }) {
   const { t, format } = useWords();
   const awayH = (useNow() - seenMs) / HOUR_MS;
-  const hours = RANGES_H.find((range) => range >= awayH) ?? Math.max(...RANGES_H);
+  const hours = RANGES_H.find((range) => range >= awayH && !filter.isOpen) ?? Math.max(...RANGES_H);
   if (hours <= filter.hours) return null;
   return (
     <a href={link('alerts', null, toQuery({ ...filter, hours }))}>
-      {t('alerts.sinceSeen', { time: format.time(seenMs) })}
+      {t(filter.isOpen ? 'alerts.olderOpen' : 'alerts.sinceSeen', { time: format.time(seenMs) })}
     </a>
   );
 }
@@ -101,9 +132,18 @@ function Chosen({ alert }: { alert: Alert }) {
   const { t, format } = useWords();
   const key = keyOf(alert, session.fleet.keyForm);
   return (
-    <div className="chosen">
+    <div className={`chosen ${severityOf(alert)}`}>
       <p className="lead">{sentence(alert, t, format)}</p>
-      <p className="quiet">{format.time(alert.ts)}</p>
+      <p>
+        {[
+          t(`level.${severityOf(alert)}`),
+          format.time(alert.ts),
+          alert.vehicle?.plate,
+          alert.vehicle?.driver,
+        ]
+          .filter(Boolean)
+          .join(' · ')}
+      </p>
       <p className="links">
         <a href={link('fleet', key)}>
           {t('alerts.vehicle', { device: alert.vehicle?.name ?? alert.device })}
@@ -141,7 +181,7 @@ function Acknowledgement({ alert }: { alert: Alert }) {
           {format.time(done.at_ms)}
         </p>
       )}
-      {may && (
+      {may && (done || severityOf(alert) !== 'info') && (
         <button type="button" onClick={() => void toggle()}>
           {done ? t('alerts.reopen') : t('alerts.acknowledge')}
         </button>

@@ -3,11 +3,18 @@
 import type { Alert } from '../api/types';
 import type { Format } from '../i18n/format';
 import type { Key, Translate } from '../i18n/text';
+import { severityOf } from './severity';
 
 /** The types in the order of a filter, by the question that they answer. */
 export const TYPES = {
   fences: ['geofenceEnter', 'geofenceExit', 'geofenceDwell', 'geofenceCrossed'],
-  driving: ['deviceOverspeed', 'deviceOverspeedEnd', 'deviceMoving', 'deviceStopped'],
+  driving: [
+    'deviceOverspeed',
+    'deviceOverspeedEnd',
+    'deviceMoving',
+    'deviceStopped',
+    'deviceTowed',
+  ],
   device: ['alarm', 'deviceOffline', 'deviceOnline', 'deviceInactive', 'ignitionOn', 'ignitionOff'],
   encounters: ['proximityEnter', 'proximityExit'],
 } as const;
@@ -20,8 +27,10 @@ export function kindOf(type: string): Kind {
   return kinds.find((kind) => (TYPES[kind] as readonly string[]).includes(type)) ?? 'device';
 }
 
-/** Whether a dispatcher should look at it now. */
-export const isUrgent = (alert: Alert) => ['alarm', 'deviceOverspeed'].includes(alert.type);
+/** Whether it appears above each page for a moment. A critical alert has a lasting banner. */
+export const isAnnounced = (alert: Alert) =>
+  severityOf(alert) === 'warning' &&
+  ['alarm', 'deviceOverspeed', 'deviceTowed'].includes(alert.type);
 
 /** Reasons that change the sentence of their type. */
 const BY_REASON: Record<string, Key> = {

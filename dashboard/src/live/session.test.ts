@@ -40,6 +40,7 @@ beforeEach(() => {
     devices: () => list([]),
     positions: () => list([]),
     alerts: () => list([]),
+    'alerts/critical': () => list([]),
     'alerts/acknowledged': () => list([]),
   };
   vi.stubGlobal('fetch', async (url: string) => {

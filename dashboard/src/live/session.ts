@@ -33,6 +33,7 @@ import { Fleet } from '../fleet/fleet';
 import { keyFormOf } from '../fleet/vehicle';
 import { type Box, onGlobe } from '../geo/geo';
 import { Observable } from '../ui/observable';
+import { CriticalAlerts } from './critical';
 import {
   type Credentials,
   type Events,
@@ -84,6 +85,7 @@ export class Session {
   readonly pastRevision = new Observable(0);
   /** The alerts that a dispatcher has acknowledged. */
   readonly acknowledged = new Observable<AcknowledgedById>({});
+  readonly critical = new CriticalAlerts(this.alerts, this.acknowledged);
   readonly fences = new Observable<Fence[]>([]);
   readonly config = new Observable<Config | null>(null);
   readonly link = new Observable<Link>('connecting');
@@ -312,10 +314,15 @@ export class Session {
     if (!added.length) return;
     this.fleet.addAlerts(added);
     this.setEvents(all);
-    if (areNew) this.onNewAlerts(withoutVisits(added, this.fences.get()));
+    if (!areNew) return;
+    const news = withoutVisits(added, this.fences.get());
+    this.critical.add(news);
+    this.onNewAlerts(news);
   }
 
   private async turn(): Promise<void> {
+    // First, because the other reads can fail while a shard is out of reach.
+    await this.critical.read();
     const pause = REFRESH_MS + REFRESH_VEHICLE_MS * this.fleet.size;
     const isDue = Date.now() - this.refreshedAt > pause;
     const isTenant = Boolean(user.get()?.tenant);
@@ -421,12 +428,14 @@ export class Session {
   }
 
   /** Acknowledges an alert for all users, or opens it again. */
-  async acknowledge({ event_id }: Alert, isDone: boolean): Promise<void> {
+  async acknowledge(alert: Alert, isDone: boolean): Promise<void> {
+    const { event_id } = alert;
     const method = isDone ? 'PUT' : 'DELETE';
     const done = await call<Acknowledged | undefined>(acknowledgedPath(event_id), { method });
     const known = Object.entries(this.acknowledged.get());
     const others = Object.fromEntries(known.filter(([id]) => id !== event_id));
     this.acknowledged.set(done ? { ...others, [event_id]: done } : others);
+    if (!isDone) this.critical.add([alert]);
   }
 
   /** Acknowledges alerts. After a failure, those before it stay acknowledged. */
