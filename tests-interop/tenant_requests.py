@@ -83,6 +83,7 @@ FILTERS = {"region": "$region", "device": "$only", "group": "$only", "fence": "$
 # They show nothing of any fleet, or only the caller itself.
 NEUTRAL: dict[str, list[Request]] = {
     "getAddress": ["address?near=25,60"],
+    "getAlertSeverities": ["alert-severities"],
     "getConfig": ["config"],
     "getNotificationChannels": ["notification-channels"],
     "getPushKey": ["push"],
@@ -110,7 +111,9 @@ getClusterLoad
 """.split()
 
 # Tests of their own make these calls.
-ELSEWHERE = "followPositions queryGraphql getCustomerView signIn signOut".split()
+ELSEWHERE = """
+followPositions queryGraphql getCustomerView signIn signOut listCriticalAlerts putAlertSeverities
+""".split()
 
 
 def writes() -> dict[str, list[Request]]:

@@ -4,6 +4,7 @@ use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
 use meridian_auth::Scope;
+use meridian_core::severity::AlertSeverity;
 use meridian_core::vehicles::FleetDescriptions;
 use meridian_fleet::acknowledgements::AcknowledgementIndex;
 use meridian_fleet::places::PlaceFences;
@@ -32,7 +33,7 @@ use crate::{Api, ApiState, acknowledgements, fences, history};
 pub(crate) struct AlertFilter {
     /// Only alerts of this device.
     device: Option<String>,
-    /// Only alerts of the vehicles that are in this group now.
+    /// Only alerts of the vehicles that were in this group at the time of the alert.
     group: Option<String>,
     /// Only alerts of this region.
     region: Option<String>,
@@ -42,7 +43,9 @@ pub(crate) struct AlertFilter {
     #[serde(rename = "type")]
     #[graphql(name = "type")]
     kind: Option<String>,
-    /// `false`: only open alerts. `true`: only acknowledged ones.
+    /// Only alerts of at least this severity: `info`, `warning` or `critical`.
+    severity: Option<String>,
+    /// `false`: only alerts that are not acknowledged. `true`: only acknowledged ones.
     acknowledged: Option<bool>,
     /// Start of the range: epoch milliseconds or seconds, or RFC 3339.
     since: Option<String>,
@@ -60,11 +63,12 @@ pub(crate) struct AlertSelection {
     fence: Option<String>,
     kind: Option<String>,
     group: Option<String>,
+    severity_min: Option<AlertSeverity>,
     vehicles: FleetDescriptions,
 }
 
 impl AlertSelection {
-    /// Reads `device`, `group`, `region`, `fence` and `type`.
+    /// Reads `device`, `group`, `region`, `fence`, `type` and `severity`.
     pub(crate) fn read(
         node: &Node,
         parameters: &Parameters,
@@ -80,6 +84,12 @@ impl AlertSelection {
                 format!("must be one of {known}"),
             ));
         }
+        let named = |name| {
+            AlertSeverity::named(name).ok_or_else(|| {
+                HttpProblem::invalid("severity", "must be info, warning or critical")
+            })
+        };
+        let severity_min = parameters.get("severity").map(named).transpose()?;
         #[expect(
             clippy::disallowed_methods,
             reason = "the scope has yielded each alert"
@@ -91,6 +101,7 @@ impl AlertSelection {
             fence: (parameters.get("fence")).map(|id| fences::whole_id(node, scope, id)),
             kind,
             group: given("group"),
+            severity_min,
             vehicles,
         })
     }
@@ -104,12 +115,11 @@ impl AlertSelection {
             && is(&self.region, &alert.region)
             && is(&self.kind, &alert.r#type)
             && is(&self.fence, fence)
+            && self
+                .severity_min
+                .is_none_or(|min| self.vehicles.severity_of(alert) >= min)
             && self.group.as_ref().is_none_or(|group| {
-                #[expect(
-                    clippy::disallowed_methods,
-                    reason = "the scope has yielded each alert"
-                )]
-                let vehicle = self.vehicles.of(&alert.region, &alert.device);
+                let vehicle = self.vehicles.add_to(alert).vehicle;
                 vehicle.is_some_and(|vehicle| vehicle.group.as_ref() == Some(group))
             })
     }

@@ -32,6 +32,7 @@ mod report_schedules;
 mod reports;
 mod routes;
 mod server;
+mod severities;
 mod tenants;
 mod vehicles;
 

@@ -17,7 +17,7 @@ use crate::operate::{
 };
 use crate::{
     Api, accounts, acknowledgements, addresses, alerts, commands, fences, graphql, jobs, links,
-    openapi, publish, push, report_schedules, reports, tenants, vehicles,
+    openapi, publish, push, report_schedules, reports, severities, tenants, vehicles,
 };
 
 type Routes = OpenApiRouter<Arc<Api>>;
@@ -70,7 +70,7 @@ pub(crate) fn guarded() -> Routes {
         "jobs": jobs::list, jobs::add, jobs::get, jobs::list_devices, jobs::cancel;
         "vehicles": vehicles::list, vehicles::get, vehicles::put, vehicles::remove;
         "vehicles": vehicles::files::import, vehicles::files::export;
-        "alerts": alerts::list;
+        "alerts": alerts::list, severities::list_critical, severities::get, severities::put;
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "alerts": acknowledgements::add_many, notifications::channels;
         "alerts": rules::list, rules::put, rules::remove, rules::test;

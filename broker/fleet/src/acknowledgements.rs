@@ -2,9 +2,9 @@
 //!
 //! They are records in the meta group, which every node has. A new one displaces one whose alert
 //! has left the event log. At the limit, it displaces the oldest one of the tenant that has most,
-//! whose alert is then open again.
+//! whose alert is then open again. The record of a critical alert keeps a copy.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::Hasher as _;
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ use meridian_queries::history::{HistoryQueryError, stored};
 use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
+
+use crate::critical_record::CriticalRecord;
 
 /// An acknowledged alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +51,17 @@ impl TableRecord for Acknowledgement {
 }
 
 impl Acknowledgement {
+    fn kept_in(record: &CriticalRecord) -> Option<Self> {
+        Some(Acknowledgement {
+            at_ms: record.acknowledged_ms?,
+            by: record.acknowledged_by.clone(),
+            place: hash(&record.alert.event_id),
+            event_id: record.alert.event_id.clone(),
+            region: record.alert.region.clone(),
+            ts: record.alert.ts_ms,
+        })
+    }
+
     /// Whether the history or the event log still has the alert.
     fn is_logged(&self, node: &Node) -> bool {
         if stored::is_complete(node) && stored::complete_since_ms(node) <= Some(self.ts) {
@@ -103,7 +116,15 @@ impl AcknowledgementIndex {
 
 /// The acknowledgements that `scope` covers.
 pub fn list(node: &Node, scope: &Scope) -> Vec<Arc<Acknowledgement>> {
-    node.table(scope).list()
+    let mut all = node.table::<Acknowledgement>(scope).list();
+    let critical = node.table::<CriticalRecord>(scope).list();
+    let ids: HashSet<&String> = all.iter().map(|one| &one.event_id).collect();
+    let displaced = critical
+        .iter()
+        .filter(|one| !ids.contains(&one.alert.event_id));
+    let displaced = Vec::from_iter(displaced.filter_map(|one| Acknowledgement::kept_in(one)));
+    all.extend(displaced.into_iter().map(Arc::new));
+    all
 }
 
 /// Acknowledges those of the alerts that `scope` covers, and returns their acknowledgements in the
@@ -115,7 +136,10 @@ pub async fn acknowledge(
 ) -> Result<Vec<Arc<Acknowledgement>>, AcknowledgementError> {
     let mut alerts = Vec::new();
     for id in &ids {
-        alerts.extend(by_id(node, scope, id).await?);
+        match node.table::<CriticalRecord>(scope).get(id) {
+            Some(record) => alerts.push(record.alert.clone()),
+            None => alerts.extend(by_id(node, scope, id).await?),
+        }
     }
     let known = AcknowledgementIndex::read(node, scope);
     let (mut wanted, mut added) = (Vec::new(), 0);
@@ -124,13 +148,14 @@ pub async fn acknowledge(
         let earlier = known.get(&alert.event_id);
         added += usize::from(earlier.is_none());
         let new = Acknowledgement {
-            place: earlier.map_or_else(|| hash(&alert.event_id), |earlier| earlier.place),
+            place: hash(&alert.event_id),
             event_id: alert.event_id,
             region: alert.region,
             ts: alert.ts_ms,
             by: scope.author(),
             at_ms: wall_ms(),
         };
+        let new = earlier.map_or(new, |earlier| Acknowledgement::clone(earlier));
         wanted.push((new.place.to_string(), new));
     }
     let all = node.table::<Acknowledgement>(Scope::cluster());
@@ -138,7 +163,33 @@ pub async fn acknowledge(
     let places = outdated(all.list(), added, is_needed);
     all.remove_where(&|_, one| places.contains(&one.place))
         .await?;
-    Ok(node.table(scope).insert_all_new(wanted).await?)
+    let stored = node.table(scope).insert_all_new(wanted).await?;
+    for one in &stored {
+        copy_to_critical(node, scope, &one.event_id, Some(one)).await?;
+    }
+    Ok(stored)
+}
+
+/// Sets the acknowledgement in the record of the alert, if the alert is critical.
+async fn copy_to_critical(
+    node: &Node,
+    scope: &Scope,
+    event_id: &str,
+    acknowledgement: Option<&Acknowledgement>,
+) -> Result<(), TableError> {
+    let table = node.table::<CriticalRecord>(scope);
+    let change = |record: &CriticalRecord| {
+        let changed = CriticalRecord {
+            acknowledged_ms: acknowledgement.map(|one| one.at_ms),
+            acknowledged_by: acknowledgement.and_then(|one| one.by.clone()),
+            ..record.clone()
+        };
+        (changed != *record).then_some(changed)
+    };
+    if table.get(event_id).is_some() {
+        table.update(event_id, change).await?;
+    }
+    Ok(())
 }
 
 /// Opens an acknowledged alert again.
@@ -148,9 +199,10 @@ pub async fn reopen(
     event_id: String,
 ) -> Result<(), AcknowledgementError> {
     let table = node.table::<Acknowledgement>(scope);
-    if !table.list().iter().any(|one| one.event_id == event_id) {
+    if !list(node, scope).iter().any(|one| one.event_id == event_id) {
         return Err(AcknowledgementError::NotAcknowledged { event_id });
     }
+    copy_to_critical(node, scope, &event_id, None).await?;
     // Release 0.2 may have stored several records for one alert.
     Ok(table
         .remove_where(&|_, one| one.event_id == event_id)

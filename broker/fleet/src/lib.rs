@@ -10,6 +10,8 @@
 pub mod acknowledgements;
 mod alert_log;
 pub mod commands;
+pub mod critical_alerts;
+mod critical_record;
 pub mod fences;
 mod job_record;
 pub mod jobs;
@@ -20,4 +22,5 @@ pub mod places;
 pub mod push;
 pub mod reports;
 pub mod saved;
+pub mod severities;
 pub mod vehicles;

@@ -75,7 +75,9 @@ pub const REPORTS_SENT: &str = "reports-sent-";
 pub const ACKNOWLEDGED: &str = "acknowledged-";
 /// Prefix, by alert: a critical alert, as JSON.
 pub const CRITICAL_ALERT: &str = "critical-alert-";
-/// Prefix, by tenant: its severities of alerts, as JSON. Those of the provider have the bare prefix.
+/// Prefix, by shard: how far its events were searched for critical alerts, as JSON.
+pub const CRITICAL_SEARCH: &str = "critical-search-";
+/// Prefix, by tenant: its severities of alerts, as JSON. The provider has the bare prefix.
 pub const SEVERITIES: &str = "severities-";
 /// Prefix, by day, `/` and node: the usage of all tenants, as rows of a name and numbers.
 pub const TENANT_USAGE: &str = "tenant-usage-";

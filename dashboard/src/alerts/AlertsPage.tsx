@@ -32,7 +32,6 @@ const NEAR_ZOOM = 13;
 export function AlertsPage() {
   const { session, map } = useShared();
   const { item, query } = useRoute();
-  const { t } = useWords();
   const now = useNow();
   const alerts = useValue(session.alerts);
   const acknowledged = useValue(session.acknowledged);

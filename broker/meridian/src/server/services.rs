@@ -8,7 +8,7 @@ use meridian_connectors::bridges;
 use meridian_connectors::running_sinks::Sinks;
 use meridian_fleet::links::ending::ArrivalSearches;
 use meridian_fleet::notifications::{self, Channels};
-use meridian_fleet::{commands, fences, jobs, links, reports};
+use meridian_fleet::{commands, critical_alerts, fences, jobs, links, reports};
 use meridian_node::accounts::rehash;
 use meridian_node::node::Node;
 use meridian_node::tenant_bill::BillRetention;
@@ -28,6 +28,7 @@ pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
     let sinks = Arc::new(Sinks::start(config, node));
     meridian_queries::answer_other_nodes(node);
     commands::start(node);
+    critical_alerts::start(node);
     rehash::start(node);
     fences::start(node);
     jobs::start(node);
