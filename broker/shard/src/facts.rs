@@ -67,6 +67,10 @@ pub const ALERT_RULE: &str = "alert-rule-";
 pub const PENDING_ALERTS: &str = "pending-alerts-";
 /// Prefix, by rule: the alerts that its recipients have not got yet, as JSON.
 pub const RULE_BACKLOG: &str = "rule-backlog-";
+/// Prefix, by rule: the same for its critical alerts.
+pub const CRITICAL_BACKLOG: &str = "critical-backlog-";
+/// Prefix, by rule: its last messages for the dashboard, as JSON.
+pub const RULE_MESSAGES: &str = "rule-messages-";
 /// Prefix, by id: the schedule of a report by mail, as JSON.
 pub const REPORT_SCHEDULE: &str = "report-schedule-";
 /// Prefix, by schedule: the last report that each recipient has got, as JSON.
