@@ -44,7 +44,7 @@ pub enum Defect {
     ReportsSealEarly,
     /// A shard does not keep the exactly-once id of a job's command. `tests/jobs.rs` plants it.
     ForgetsJobIds,
-    /// A rule stores a message as delivered before it sends it. `tests/rules.rs` plants it.
+    /// A rule stores a critical alert as delivered before it sends it. `tests/rules.rs` plants it.
     CountsAttemptAsDelivered,
 }
 

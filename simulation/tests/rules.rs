@@ -1,4 +1,5 @@
-//! Rules tell their recipients of each alarm, while the leaders of `meta` and of the region fail.
+//! Rules tell their recipients of each critical alarm among a flood of others, while the leaders of
+//! `meta` and of the region fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,13 +26,19 @@ use crate::support::failovers::{self, Failovers, REGION, TARGETS, call, events, 
 use crate::support::{WAIT_MAX, alert_feed};
 
 const DEVICES: [&str; 3] = ["truck-1", "truck-2", "van-1"];
-/// Each device raises two alarms for each fault. One message can list all of them.
+/// Each device raises two alarms for each fault, of which one is critical.
 const FAULTS: usize = 6;
+/// The device of the flood. Its reasons differ, so that no two alarms share a line.
+const NOISY: &str = "noisy";
+/// Its alarms for each fault. In most runs, they are more than a backlog has lines.
+const BURST_MAX: usize = 250;
 
 struct Rule {
     id: &'static str,
     /// The rule selects the devices whose names begin with this.
     prefix: &'static str,
+    /// With a pause that outlasts the run, only the critical alarms must arrive.
+    interval_s: u32,
     recipients: &'static [&'static str],
 }
 
@@ -39,11 +46,13 @@ const RULES: [Rule; 2] = [
     Rule {
         id: "all",
         prefix: "",
+        interval_s: 86_400,
         recipients: &["desk@example.com", "night@example.com"],
     },
     Rule {
         id: "vans",
         prefix: "van",
+        interval_s: 1,
         recipients: &["vans@example.com"],
     },
 ];
@@ -108,10 +117,27 @@ async fn raise_alarms(environment: Environment, name: &str, alarms: Arc<Mutex<Al
             sim.sleep(100 * MS).await;
         }
         sim.sleep(rng.u64(..2 * SECOND)).await;
-        let (ts, reason) = (1_764_000_000 + number, format!("{name}-sos-{number}"));
+        let cause = ["sos", "door"][number % 2];
+        let (ts, reason) = (1_764_000_000 + number, format!("{name}-{number},{cause}"));
         let fix = format!(r#"{{"ts":{ts},"lat":50,"lon":25,"alarm":"{reason}"}}"#);
         tracker.send(&fix).await;
         alarms.lock().acknowledged.push(reason);
+    }
+}
+
+async fn flood(environment: Environment, alarms: Arc<Mutex<Alarms>>) {
+    let sim = &environment.cluster.sim;
+    let mut rng = sim.rng(NOISY);
+    let mut tracker = Tracker::connect(&environment, REGION, NOISY).await;
+    let mut times = 1_764_000_000_u64..;
+    for burst in 0..FAULTS {
+        while 2 * burst >= alarms.lock().due {
+            sim.sleep(100 * MS).await;
+        }
+        sim.sleep(rng.u64(..2 * SECOND)).await;
+        let fix = |ts| format!(r#"{{"ts":{ts},"lat":50,"lon":25,"alarm":"{NOISY}-{ts}"}}"#);
+        let fixes = Vec::from_iter(times.by_ref().take(rng.usize(1..BURST_MAX)).map(fix));
+        tracker.send(&format!("[{}]", fixes.join(","))).await;
     }
 }
 
@@ -133,7 +159,7 @@ async fn save_rules(node: Arc<Node>) {
             types: vec!["alarm".to_owned()],
             devices: vec![format!("{}*", rule.prefix)],
             recipients: Vec::from_iter(rule.recipients.iter().map(|to| RuleRecipient::by_mail(to))),
-            interval_s: 1,
+            interval_s: rule.interval_s,
             ..AlertRule::default()
         };
         let saved = notifications::save_rule(&node, Scope::cluster(), &options, rule.id, settings);
@@ -152,16 +178,24 @@ fn violations(node: &Node, alarms: &Alarms, post: &PostState) -> Vec<String> {
     if alarms.acknowledged.len() < alarms.due * DEVICES.len() {
         violations.push("an alarm is never acknowledged".to_owned());
     }
+    if !reasons.values().any(|reason| reason.starts_with(NOISY)) {
+        violations.push("the flood has raised no alarm".to_owned());
+    }
     for rule in &RULES {
         let all = alarms.acknowledged.iter();
         let selected = BTreeSet::from_iter(all.filter(|alarm| alarm.starts_with(rule.prefix)));
         for &recipient in rule.recipients {
             let ids = post.delivered.get(recipient).into_iter().flatten();
             let got = BTreeSet::from_iter(ids.map(|id| reasons.get(id).unwrap_or(id)));
-            for alarm in selected.difference(&got) {
+            let missing = selected.difference(&got);
+            for alarm in missing.filter(|alarm| rule.interval_s == 1 || alarm.ends_with("sos")) {
                 violations.push(format!("{alarm} does not reach {recipient}"));
             }
-            for alert in got.difference(&selected) {
+            let is_of_flood = |alert: &str| rule.prefix.is_empty() && alert.starts_with(NOISY);
+            for alert in got
+                .difference(&selected)
+                .filter(|alert| !is_of_flood(alert))
+            {
                 violations.push(format!("{recipient} gets the unselected alert {alert:?}"));
             }
         }
@@ -195,6 +229,7 @@ fn run_rules(cluster: &Arc<Cluster>, failovers: &mut Failovers) -> Vec<String> {
             raise_alarms(environment.clone(), name, Arc::clone(&alarms)).boxed(),
         );
     }
+    sim.spawn(CLIENTS, flood(environment, Arc::clone(&alarms)).boxed());
     for group in TARGETS.into_iter().cycle().take(FAULTS) {
         alarms.lock().due += 2;
         match group {
@@ -213,7 +248,7 @@ fn run_rules(cluster: &Arc<Cluster>, failovers: &mut Failovers) -> Vec<String> {
 }
 
 #[test]
-fn each_acknowledged_alarm_reaches_each_recipient_while_leaders_fail() {
+fn each_acknowledged_critical_alarm_reaches_each_recipient_in_a_flood_while_leaders_fail() {
     failovers::assert_seeds_pass(run_rules);
 }
 
@@ -222,6 +257,6 @@ fn a_rule_that_counts_an_attempt_as_delivered_is_found() {
     failovers::assert_finds(
         run_rules,
         Defect::CountsAttemptAsDelivered,
-        "does not reach",
+        "sos does not reach",
     );
 }

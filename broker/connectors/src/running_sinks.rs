@@ -7,6 +7,7 @@
 
 mod cursors;
 mod event_log;
+mod page_rules;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,6 +37,7 @@ use meridian_sinks::{
     AnySink, Cursors, DeadLetters, DestinationScope, Pipeline, PipelineOptions, ReplayError,
     ReplayRequest, ReplayStatus, SinkError, SinkState, SinkStatus,
 };
+use page_rules::{PageRuleSink, alerts_and_corrections};
 
 /// End of the names of folders with files that are not uploaded yet.
 const SPOOL: &str = ".spool";
@@ -49,6 +51,7 @@ pub struct Sinks {
     configs: BTreeMap<String, SinkConfig>,
     cursors: Arc<SinkCursors>,
     folder: PathBuf,
+    page_rules: Option<Arc<PageRuleSink>>,
     unread: runtime::Task,
 }
 
@@ -62,7 +65,10 @@ impl Sinks {
             telemetry::begin_sink_at_zero(name);
             let marker = marker(&folder, name);
             let options = PipelineOptions {
-                filter: sink.filter.clone(),
+                filter: match sink.kind {
+                    SinkKind::Notifications | SinkKind::Push(_) => alerts_and_corrections(),
+                    _ => sink.filter.clone(),
+                },
                 paused: marker.exists(),
                 cursors: read_cursors(&marker),
                 batch_max: sink.batch_max,
@@ -82,9 +88,11 @@ impl Sinks {
             .iter()
             .any(|(scope, _)| *scope == DestinationScope::Own);
         shards.has_own_sinks.store(has_own, Ordering::Release);
+        let page_rules = PageRuleSink::new(config, node, &cursors).map(Arc::new);
         Sinks {
             node: Arc::clone(node),
-            unread: runtime::spawn(report_unread(Arc::clone(shards), sinks)),
+            unread: runtime::spawn(report_unread(Arc::clone(shards), sinks, page_rules.clone())),
+            page_rules,
             pipelines,
             configs: config.sinks.clone(),
             cursors,
@@ -163,6 +171,9 @@ impl Sinks {
             }
         }
         self.unread.abort();
+        if let Some(sink) = &self.page_rules {
+            sink.stop().await;
+        }
         self.cursors.stop().await;
     }
 
@@ -176,8 +187,18 @@ impl Sinks {
 
 /// Reports to each shard which events the slowest sink has not read; paused sinks and those with an
 /// unreachable destination count, too.
-async fn report_unread(shards: Arc<Shards>, sinks: Vec<(DestinationScope, Pipeline)>) {
+async fn report_unread(
+    shards: Arc<Shards>,
+    configured: Vec<(DestinationScope, Pipeline)>,
+    page_rules: Option<Arc<PageRuleSink>>,
+) {
     loop {
+        let mut sinks = configured.clone();
+        if let Some(sink) = &page_rules
+            && let Some(pipeline) = sink.follow_rules().await
+        {
+            sinks.push((DestinationScope::Shared, pipeline));
+        }
         for shard in shards.iter() {
             let cursors = sinks.iter();
             let cursors = cursors.map(|(_, sink)| sink.confirmed_cursor(&shard.name));

@@ -56,7 +56,7 @@ pub(super) fn tamper(entry: &mut v1::Entry, group: &str, defect: Defect) {
 /// If `entry` stores the backlog of a rule, returns it with all begun messages as delivered.
 fn with_attempts_as_delivered(mut entry: records::MetaEntry) -> Option<Bytes> {
     let fact = entry.fact.as_mut();
-    let fact = fact.filter(|fact| fact.key.starts_with(facts::RULE_BACKLOG))?;
+    let fact = fact.filter(|fact| fact.key.starts_with(facts::CRITICAL_BACKLOG))?;
     let mut backlog: Value = serde_json::from_slice(fact.value.as_ref()?).expect("JSON");
     let total = backlog["first"]["total"].clone();
     let recipients = backlog["first"]["recipients"].as_array_mut();

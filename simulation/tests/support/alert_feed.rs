@@ -68,7 +68,7 @@ fn alerts(node: &Node, from: u64) -> Vec<EventRecord> {
             shard: REGION.to_owned(),
             offset: offset.0,
             at_ms: event.at_ms,
-            event: Event::Alert(alert.clone()),
+            event: Event::Alert(node.vehicles().add_to(alert)),
         }),
         _ => None,
     });

@@ -22,6 +22,8 @@ pub(crate) const SETTINGS_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct NotificationChannels {
     /// Whether the configuration has the section `notifications`.
     enabled: bool,
+    /// Whether rules can keep messages for the dashboard, which needs no configuration.
+    page: bool,
     mail: bool,
     browser: bool,
     services: Vec<ServiceChannel>,
@@ -59,6 +61,7 @@ pub(crate) async fn channels(State(api): ApiState, caller: Caller) -> Json<Notif
     });
     Json(NotificationChannels {
         enabled: options.is_some(),
+        page: true,
         mail: options.is_some_and(|options| options.mail.is_some()),
         browser: options.is_some_and(|options| options.push.is_some()),
         services: services.collect(),

@@ -1,11 +1,14 @@
-//! Lists, saves, removes and tests the rules for alerts.
+//! Lists, saves, removes and tests the rules for alerts, and shows their messages.
+
+use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use meridian_fleet::notifications::{
-    AlertRule, DeliveryFailure, rule_failures, save_rule, test_rule,
+    AlertRule, Channel, Channels, DeliveryFailure, RuleMessage, RulePreview, preview_rule,
+    rule_failures, rule_messages, save_rule, test_rule,
 };
 use meridian_fleet::saved::{self, SavedSettings};
 use meridian_gateways::http::{HttpProblem, read_body};
@@ -29,6 +32,19 @@ pub(crate) struct SavedAlertRule {
 }
 
 type AlertRulePage = Paged<SavedAlertRule>;
+
+/// Messages of rules.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RuleMessages {
+    data: Vec<RuleMessage>,
+}
+
+fn channels_for(api: &Api, rule: &AlertRule) -> Result<Arc<Channels>, HttpProblem> {
+    match rule.channels().all(|channel| channel == Channel::Page) {
+        true => Ok(Arc::default()),
+        false => configured(api).cloned(),
+    }
+}
 
 fn answer(api: &Api, caller: &Caller, rule: &SavedSettings<AlertRule>) -> SavedAlertRule {
     SavedAlertRule {
@@ -70,8 +86,8 @@ pub(crate) async fn put(
     Name(id): Name,
     body: Body,
 ) -> Result<Json<SavedAlertRule>, HttpProblem> {
-    let options = &configured(&api)?.options;
     let settings = request::object(&read_body(body, SETTINGS_BYTES_MAX).await?)?;
+    let options = &channels_for(&api, &settings)?.options;
     let rule = save_rule(&api.node, caller.scope(), options, &id, settings).await?;
     Ok(Json(answer(&api, &caller, &rule)))
 }
@@ -106,7 +122,39 @@ pub(crate) async fn test(
     Name(id): Name,
 ) -> Result<Json<TestMessages>, HttpProblem> {
     let rule = saved::find::<AlertRule>(&api.node, caller.scope(), &id)?;
-    let channels = configured(&api)?;
-    let data = test_rule(&api.node, caller.scope(), &**channels, &rule).await;
+    let channels = channels_for(&api, rule.settings())?;
+    let data = test_rule(&api.node, caller.scope(), &*channels, &rule).await;
     Ok(Json(TestMessages { data }))
+}
+
+/// Count the vehicles that a rule matches, and its alerts of the last seven days.
+///
+/// Nothing is saved or sent. The rule needs no name and no recipients.
+#[utoipa::path(
+    post, path = "/api/v1/rule-preview", operation_id = "previewAlertRule",
+    request_body = AlertRule,
+    responses((status = 200, body = RulePreview, description = "The numbers"), (status = 503)),
+)]
+pub(crate) async fn preview(
+    State(api): ApiState,
+    caller: Caller,
+    body: Body,
+) -> Result<Json<RulePreview>, HttpProblem> {
+    let rule = request::object(&read_body(body, SETTINGS_BYTES_MAX).await?)?;
+    Ok(Json(preview_rule(&api.node, caller.scope(), rule).await?))
+}
+
+/// The last 100 messages of rules to the channel `page`, newest first.
+#[utoipa::path(
+    get, path = "/api/v1/rule-messages", operation_id = "listRuleMessages",
+    params(("rule" = Option<String>, Query, description = "Only those of the rule with this id")),
+    responses((status = 200, body = RuleMessages, description = "The messages")),
+)]
+pub(crate) async fn messages(
+    State(api): ApiState,
+    caller: Caller,
+    parameters: Parameters,
+) -> Json<RuleMessages> {
+    let data = rule_messages(&api.node, caller.scope(), parameters.get("rule"));
+    Json(RuleMessages { data })
 }

@@ -1,7 +1,7 @@
 //! The alerts of a rule that its recipients have not got yet, and the decision when to send them.
 //!
-//! `pending alerts ─► **backlog** ─► messages`. Pure code. A backlog counts its alerts and keeps
-//! only the newest ones, so it stays small through a night or a failure of the mail server.
+//! `pending alerts ─► **backlog** ─► queues ─► messages`. Pure code. A rule has a second backlog for
+//! its critical alerts, so that they share no pause and no limit with the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,36 +12,39 @@ use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 
 use super::failures::DeliveryFailure;
-use super::pending::{AlertPlace, AlertSummary, PendingAlert};
-use super::rule::{AlertRule, RuleRecipient};
+use super::pending::{AlertPlace, PendingAlert};
+use super::queue::{DueMessage, MessagePace, RecipientQueue};
+use super::recipient::RuleRecipient;
+use super::rule::AlertRule;
+use super::summary::AlertSummary;
 use crate::saved::SavedSettings;
 
-/// Alerts that a message lists. It has only the number of earlier ones.
-const LISTED_MAX: usize = 50;
 /// Alerts that wait for an acknowledgement. With more, the oldest ones escalate early.
 const WATCHED_MAX: usize = 500;
-const RETRY_MS_MIN: i64 = 5_000;
-const RETRY_MS_MAX: i64 = 5 * 60_000;
-/// A message is given up when its attempts have failed for so long.
-const FAILING_MS_MAX: i64 = 24 * 3_600_000;
+/// Withdrawn alerts that are remembered. An older one would be told again if it came back.
+const WITHDRAWN_MAX: usize = 200;
+/// A late alert is a withdrawn one again if their times differ by at most this much.
+const SAME_EVENT_MS_MAX: u64 = 15 * 60_000;
 
-/// The pause after this number of failed attempts.
-pub(crate) fn retry_delay_ms(failures: u32) -> i64 {
-    (RETRY_MS_MIN << failures.saturating_sub(1).min(16)).min(RETRY_MS_MAX)
-}
+pub(super) type BundledBacklog = RuleBacklog<false>;
+/// It is a record of its own, which a leader of release 0.3 does not overwrite.
+pub(super) type CriticalBacklog = RuleBacklog<true>;
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct RuleBacklog {
+pub(super) struct RuleBacklog<const CRITICAL: bool> {
     pub(super) id: String,
     /// Tells the rule from an earlier one with the same id.
     created_ms: i64,
     /// By shard, the last alert that it has got. The sink repeats alerts after a failover.
     taken: BTreeMap<String, AlertPlace>,
-    first: RecipientGroup,
-    escalated: RecipientGroup,
+    first: RecipientQueue,
+    escalated: RecipientQueue,
     /// The alerts that may escalate, oldest first.
     watched: VecDeque<WatchedAlert>,
+    /// Alerts that a correction has removed. A later one may add them again, with another id.
+    #[serde(default)]
+    withdrawn: VecDeque<AlertSummary>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,59 +54,22 @@ struct WatchedAlert {
     summary: AlertSummary,
 }
 
-/// Recipients that get the same alerts, each at its own pace.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct RecipientGroup {
-    /// Number of all alerts so far.
-    total: u64,
-    /// The last of them.
-    newest: VecDeque<AlertSummary>,
-    recipients: Vec<RecipientProgress>,
+/// The facts from which a backlog decides.
+pub(super) struct BacklogFacts<'a> {
+    pub(super) rule: &'a AlertRule,
+    /// Sorted by place.
+    pub(super) pending: &'a [&'a PendingAlert],
+    pub(super) is_acknowledged: &'a dyn Fn(&str) -> bool,
+    /// Whether a message to the recipient is under way.
+    pub(super) is_busy: &'a dyn Fn(&RuleRecipient) -> bool,
+    pub(super) now_ms: i64,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct RecipientProgress {
-    recipient: RuleRecipient,
-    /// The value of `total` at its last message.
-    told: u64,
-    /// Time of that message.
-    told_ms: Option<i64>,
-    /// The attempts since then.
-    attempts: Option<SendAttempts>,
-    error: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct SendAttempts {
-    count: u32,
-    /// The time of the first one, and `total` at that time.
-    first_ms: i64,
-    first_total: u64,
-    last_ms: i64,
-}
-
-/// A message that is due.
-#[derive(Debug, Clone, PartialEq)]
-pub struct DueMessage {
-    pub recipient: RuleRecipient,
-    pub is_escalation: bool,
-    /// Number of all alerts so far, with those of this message.
-    pub total: u64,
-    /// Number of its alerts.
-    pub count: u64,
-    /// The last of them, oldest first.
-    pub(super) listed: Vec<AlertSummary>,
-}
-
-impl DueMessage {
-    /// The ids of the alerts that it lists, oldest first. `count` also includes earlier ones.
-    pub fn event_ids(&self) -> impl Iterator<Item = &str> {
-        self.listed.iter().map(|alert| alert.event_id.as_str())
-    }
-}
-
-impl TableRecord for RuleBacklog {
-    const PREFIX: &'static str = facts::RULE_BACKLOG;
+impl<const CRITICAL: bool> TableRecord for RuleBacklog<CRITICAL> {
+    const PREFIX: &'static str = match CRITICAL {
+        true => facts::CRITICAL_BACKLOG,
+        false => facts::RULE_BACKLOG,
+    };
     const NOUN: &'static str = "backlog of a rule";
     // The notifier keeps one for each rule.
     const LIMITS: &'static [RoomLimit] = &[];
@@ -113,205 +79,158 @@ impl TableRecord for RuleBacklog {
     }
 }
 
-impl RuleBacklog {
+/// The recipients of a rule whose last messages have failed.
+pub(super) fn failures_of(
+    records: Records<'_>,
+    rule: &SavedSettings<AlertRule>,
+) -> Vec<DeliveryFailure> {
+    let mut all = CriticalBacklog::of(records, rule).failures();
+    for failure in BundledBacklog::of(records, rule).failures() {
+        if !all.iter().any(|known| known.recipient == failure.recipient) {
+            all.push(failure);
+        }
+    }
+    all
+}
+
+impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
     /// The stored backlog of a rule, or else an empty one.
     pub(super) fn of(records: Records<'_>, rule: &SavedSettings<AlertRule>) -> Arc<Self> {
-        let empty = || RuleBacklog {
+        let empty = || Self {
             id: rule.id.clone(),
             created_ms: rule.created_ms,
-            ..RuleBacklog::default()
+            ..Self::default()
         };
         let stored = records.get::<Self>(&rule.id);
         let stored = stored.filter(|stored| stored.created_ms == rule.created_ms);
         stored.unwrap_or_else(|| Arc::new(empty()))
     }
 
-    /// Whether the alert is one for this rule that the backlog has not got.
+    /// Whether the alert is one for this backlog that it has not got.
     pub(super) fn lacks(&self, alert: &PendingAlert) -> bool {
-        alert.rules.contains(&self.id) && self.taken.get(&alert.shard) < Some(&alert.place)
+        alert.summary.critical.is_some() == CRITICAL
+            && (alert.rules.contains(&self.id) || alert.withdrawn_from.contains(&self.id))
+            && self.taken.get(&alert.shard) < Some(&alert.place)
     }
 
-    /// Takes new alerts, which are sorted by place, and returns the messages to send now. They
-    /// count as attempted, and are due again after a pause unless [`Self::record`] ends them.
-    pub(super) fn advance(
-        &mut self,
-        rule: &AlertRule,
-        pending: &[&PendingAlert],
-        is_acknowledged: &dyn Fn(&str) -> bool,
-        now_ms: i64,
-    ) -> Vec<DueMessage> {
-        self.first.follow(&rule.recipients);
-        self.escalated.follow(rule.further_recipients());
-        for alert in pending {
-            if self.lacks(alert) {
-                self.taken.insert(alert.shard.clone(), alert.place);
-                self.first.add(alert.summary.clone());
-                self.watched.push_back(WatchedAlert {
-                    since_ms: None,
-                    summary: alert.summary.clone(),
-                });
-            }
-        }
-        let quiet = rule.quiet.as_ref();
-        let is_quiet = quiet.is_some_and(|quiet| quiet.has(now_ms, &rule.zone()));
-        let interval_ms = 1000 * i64::from(rule.interval_s);
-        // An alert may still be acknowledged while the message about it has to wait.
-        let mut further = self.escalated.recipients.iter();
-        let may_escalate = !is_quiet && further.any(|one| one.may_send(interval_ms, now_ms));
-        self.escalate(rule, is_acknowledged, may_escalate.then_some(now_ms));
-        if is_quiet {
-            // Quiet hours do not count as a time of failures.
-            let all = self.first.recipients.iter_mut();
-            for progress in all.chain(&mut self.escalated.recipients) {
-                progress.attempts = None;
-            }
+    /// Takes new alerts, and returns the messages to send now. They count as attempted, and are due
+    /// again after a pause unless [`Self::record`] ends them.
+    pub(super) fn advance(&mut self, facts: &BacklogFacts<'_>) -> Vec<DueMessage> {
+        let BacklogFacts {
+            rule,
+            is_busy,
+            now_ms,
+            ..
+        } = *facts;
+        // A backlog needs no record before its first alert.
+        if self.taken.is_empty() && !facts.pending.iter().any(|alert| self.lacks(alert)) {
             return Vec::new();
         }
-        let mut due = self.first.begin(false, interval_ms, now_ms);
+        self.first.follow(&rule.recipients);
+        self.escalated.follow(rule.further_recipients());
+        let interval_ms = 1000 * i64::from(rule.interval_s);
+        let (pace, quiet) = match CRITICAL {
+            true => (MessagePace::AtOnce, None),
+            false => (MessagePace::Bundled { interval_ms }, rule.quiet.as_ref()),
+        };
+        // Each new alert may make an earlier one escalate.
+        let further_room = self.escalated.room(pace, now_ms);
+        self.take(
+            facts.pending,
+            self.first.room(pace, now_ms).min(further_room),
+        );
+        let is_quiet = quiet.is_some_and(|quiet| quiet.has(now_ms, &rule.zone()));
+        // An alert may still be acknowledged while the message about it has to wait.
+        let may_escalate = CRITICAL || !is_quiet && self.escalated.may_send(pace, now_ms);
+        self.escalate(facts, if may_escalate { further_room } else { 0 });
+        if is_quiet {
+            self.first.forget_attempts(is_busy);
+            self.escalated.forget_attempts(is_busy);
+            return Vec::new();
+        }
+        let mut due = self.first.begin(false, pace, is_busy, now_ms);
         if !due.is_empty() {
             for watched in &mut self.watched {
                 watched.since_ms.get_or_insert(now_ms);
             }
         }
-        due.extend(self.escalated.begin(true, interval_ms, now_ms));
+        due.extend(self.escalated.begin(true, pace, is_busy, now_ms));
         due
     }
 
-    /// Passes on the alerts that are still open. `now_ms` is `None` while no message may leave.
-    fn escalate(
-        &mut self,
-        rule: &AlertRule,
-        is_acknowledged: &dyn Fn(&str) -> bool,
-        now_ms: Option<i64>,
-    ) {
-        let Some(escalation) = &rule.escalation else {
-            return self.watched.clear();
-        };
-        let is_overdue = |watched: &&WatchedAlert| {
-            let times = now_ms.zip(watched.since_ms);
-            times.is_some_and(|(now, since)| now - since >= 1000 * i64::from(escalation.after_s))
-        };
-        let overdue = self.watched.iter().take_while(is_overdue).count();
-        let count = overdue.max(self.watched.len().saturating_sub(WATCHED_MAX));
-        for watched in self.watched.drain(..count) {
-            if !is_acknowledged(&watched.summary.event_id) {
-                self.escalated.add(watched.summary);
+    /// Takes at most `room` new alerts. The others stay pending.
+    fn take(&mut self, pending: &[&PendingAlert], room: usize) {
+        let mut new = Vec::new();
+        for alert in pending {
+            if new.len() == room || !self.lacks(alert) {
+                continue;
+            }
+            self.taken.insert(alert.shard.clone(), alert.place);
+            if alert.withdrawn_from.contains(&self.id) {
+                self.withdrawn.push_front(alert.summary.clone());
+                self.withdrawn.truncate(WITHDRAWN_MAX);
+            } else if let Some(at) = self.place_in_withdrawn(&alert.summary) {
+                self.withdrawn.remove(at);
+            } else {
+                new.push(alert.summary.clone());
             }
         }
+        self.watched.extend(new.iter().map(|summary| WatchedAlert {
+            since_ms: None,
+            summary: summary.clone(),
+        }));
+        self.first.add(new);
+    }
+
+    fn place_in_withdrawn(&self, alert: &AlertSummary) -> Option<usize> {
+        self.withdrawn.iter().position(|told| {
+            alert.is_late
+                && told.subject() == alert.subject()
+                && told.ts_ms.abs_diff(alert.ts_ms) <= SAME_EVENT_MS_MAX
+        })
+    }
+
+    /// Passes on the open ones of at most `overdue_max` overdue alerts, or of those over the limit.
+    fn escalate(&mut self, facts: &BacklogFacts<'_>, overdue_max: usize) {
+        let Some(escalation) = &facts.rule.escalation else {
+            return self.watched.clear();
+        };
+        let latest_ms = facts.now_ms - 1000 * i64::from(escalation.after_s);
+        let is_overdue = |one: &&WatchedAlert| one.since_ms.is_some_and(|ms| ms <= latest_ms);
+        let overdue = self.watched.iter().take(overdue_max).take_while(is_overdue);
+        let count = overdue
+            .count()
+            .max(self.watched.len().saturating_sub(WATCHED_MAX));
+        let alerts = self.watched.drain(..count).map(|watched| watched.summary);
+        let open = alerts.filter(|alert| !(facts.is_acknowledged)(&alert.event_id));
+        self.escalated.add(open.collect());
     }
 
     /// Records the result of a message, and returns its name for the metric.
     pub(super) fn record(
         &mut self,
         message: &DueMessage,
-        result: Result<(), impl ToString>,
+        error: Option<&str>,
         now_ms: i64,
     ) -> &'static str {
-        let audience = match message.is_escalation {
-            true => &mut self.escalated,
-            false => &mut self.first,
-        };
-        let mut name = if result.is_ok() { "sent" } else { "failed" };
-        let mut recipients = audience.recipients.iter_mut();
-        if let Some(progress) = recipients.find(|one| one.recipient == message.recipient) {
-            let expired = (progress.attempts).filter(|of| now_ms - of.first_ms >= FAILING_MS_MAX);
-            let told = match (&result, expired) {
-                (Ok(()), _) => Some(message.total),
-                (Err(_), None) => None,
-                // Later alerts get a day of their own.
-                (Err(_), Some(attempts)) => {
-                    name = "expired";
-                    Some(attempts.first_total)
-                }
-            };
-            if let Some(told) = told {
-                (progress.told, progress.told_ms) = (told, Some(now_ms));
-                progress.attempts = None;
-            }
-            progress.error = result.err().map(|error| error.to_string());
+        match message.is_escalation {
+            true => self.escalated.record(message, error, now_ms),
+            false => self.first.record(message, error, now_ms),
         }
-        if (audience.recipients.iter()).all(|one| one.told == audience.total) {
-            audience.newest.clear();
-        }
-        name
+    }
+
+    pub(super) fn erase(&mut self, is_erased: &dyn Fn(&AlertSummary) -> bool) {
+        self.first.erase(is_erased);
+        self.escalated.erase(is_erased);
+        self.watched.retain(|watched| !is_erased(&watched.summary));
+        self.withdrawn.retain(|alert| !is_erased(alert));
     }
 
     pub(super) fn failures(&self) -> Vec<DeliveryFailure> {
-        let all = self.first.recipients.iter();
-        let failure = |progress: &RecipientProgress| {
-            Some(DeliveryFailure {
-                error: progress.error.clone()?,
-                recipient: progress.recipient.clone(),
-            })
-        };
-        let all = all.chain(&self.escalated.recipients);
-        all.filter_map(failure).collect()
-    }
-}
-
-impl RecipientProgress {
-    fn may_send(&self, interval_ms: i64, now_ms: i64) -> bool {
-        // A time in the far future is that of a wrong clock, and stops no message.
-        let is_over = |since_ms: i64, pause_ms: i64| (now_ms - since_ms).abs() >= pause_ms;
-        match self.attempts {
-            Some(of) => is_over(of.last_ms, retry_delay_ms(of.count)),
-            None => self.told_ms.is_none_or(|ms| is_over(ms, interval_ms)),
-        }
-    }
-}
-
-impl RecipientGroup {
-    /// Follows a change of the recipients. A new one gets earlier alerts only if it replaces one
-    /// that lacks them, such as a wrong address.
-    fn follow(&mut self, recipients: &[RuleRecipient]) {
-        let removed = (self.recipients.iter()).filter(|one| !recipients.contains(&one.recipient));
-        let told = removed.map(|one| one.told).min().unwrap_or(self.total);
-        let progress = |recipient: &RuleRecipient| {
-            let mut known = self.recipients.iter();
-            let known = known.find(|known| known.recipient == *recipient).cloned();
-            known.unwrap_or_else(|| RecipientProgress {
-                recipient: recipient.clone(),
-                told,
-                told_ms: None,
-                attempts: None,
-                error: None,
-            })
-        };
-        self.recipients = recipients.iter().map(progress).collect();
-    }
-
-    fn add(&mut self, summary: AlertSummary) {
-        self.total += 1;
-        self.newest.push_back(summary);
-        if self.newest.len() > LISTED_MAX {
-            self.newest.pop_front();
-        }
-    }
-
-    /// Begins an attempt for each recipient that has alerts and need not wait.
-    fn begin(&mut self, is_escalation: bool, interval_ms: i64, now_ms: i64) -> Vec<DueMessage> {
-        let mut due = Vec::new();
-        for progress in &mut self.recipients {
-            let (count, attempts) = (self.total - progress.told, progress.attempts);
-            if count == 0 || !progress.may_send(interval_ms, now_ms) {
-                continue;
-            }
-            progress.attempts = Some(SendAttempts {
-                count: attempts.map_or(1, |of| of.count + 1),
-                first_ms: attempts.map_or(now_ms, |of| of.first_ms),
-                first_total: attempts.map_or(self.total, |of| of.first_total),
-                last_ms: now_ms,
-            });
-            let earlier = self.newest.len().saturating_sub(count as usize);
-            due.push(DueMessage {
-                recipient: progress.recipient.clone(),
-                is_escalation,
-                total: self.total,
-                count,
-                listed: self.newest.iter().skip(earlier).cloned().collect(),
-            });
-        }
-        due
+        self.first
+            .failures()
+            .chain(self.escalated.failures())
+            .collect()
     }
 }
 

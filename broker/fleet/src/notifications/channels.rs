@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use meridian_auth::VisibleRegions;
+use meridian_cluster::table::TableError;
 use meridian_node::node::Node;
 use serde_json::{Value, json};
 
-use super::backlog::DueMessage;
 use super::mail::{MailError, OutgoingMail};
 use super::message::AlertMessage;
 use super::options::{MissingChannel, NotificationOptions};
-use super::rule::{AlertRule, Channel};
+use super::page;
+use super::queue::DueMessage;
+use super::recipient::Channel;
+use super::rule::AlertRule;
 use super::service::MessageServiceError;
 use super::transport::RuleTransport;
 use super::words::{MessageLanguage, Wording};
@@ -31,9 +34,12 @@ pub enum ChannelError {
     },
     #[error(transparent)]
     Browser(#[from] BrowserError),
+    #[error(transparent)]
+    Page(#[from] TableError),
 }
 
-/// The channels of the configuration, ready to send.
+/// The channels of the configuration, ready to send. The default has only the channel `page`.
+#[derive(Default)]
 pub struct Channels {
     pub options: Arc<NotificationOptions>,
     browsers: Option<UserBrowsers>,
@@ -73,6 +79,7 @@ impl RuleTransport for Channels {
             dashboard_url: self.options.dashboard_url.as_deref(),
         };
         match due.recipient.channel {
+            Channel::Page => Ok(page::keep(node, rule, due).await?),
             Channel::Mail => {
                 let last = due
                     .listed
@@ -116,13 +123,12 @@ fn for_browser(
     browser: &PushSubscription,
     regions: &VisibleRegions,
 ) -> Option<Value> {
-    let mut seen = due.clone();
     let sees_all = regions.names().is_none()
         || (!rule.regions.is_empty() && rule.regions.iter().all(|region| regions.has(region)));
-    if due.count > 0 && !sees_all {
-        seen.listed.retain(|alert| regions.has(&alert.region));
-        seen.count = Some(seen.listed.len() as u64).filter(|count| *count > 0)?;
-    }
+    let seen = match sees_all {
+        true => due.clone(),
+        false => due.with_only(|alert| regions.has(&alert.region))?,
+    };
     let language = MessageLanguage::of_browser(&browser.language);
     let message = AlertMessage {
         rule: &rule.name,
@@ -142,7 +148,7 @@ pub(crate) fn count(channel: &'static str, result: &'static str) {
 }
 
 pub(super) fn begin_at_zero() {
-    for channel in ["browser", "mail", "report", "service"] {
+    for channel in ["browser", "mail", "page", "report", "service"] {
         for result in ["expired", "failed", "sent"] {
             counter(channel, result).increment(0);
         }

@@ -6,7 +6,7 @@ use meridian_node::node::Node;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::rule::{Channel, RuleRecipient};
+use super::recipient::{Channel, RuleRecipient};
 
 /// A recipient whose last message has failed.
 #[derive(Debug, Clone, Serialize, ToSchema)]

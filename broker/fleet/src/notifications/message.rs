@@ -1,11 +1,13 @@
 //! The subject and the text of a message about alerts.
 
-use super::backlog::DueMessage;
-use super::pending::AlertSummary;
+use super::queue::DueMessage;
+use super::summary::{AlertSummary, count_of, merged};
 use super::words::Wording;
 
 /// A link may be opened much later, so the page shows the alerts of a day.
 const LOOK_BACK: &str = "hours=24";
+/// A subject names further alerts while it stays within this length, which is that of an SMS.
+const SUBJECT_CHARS_MAX: usize = 160;
 
 /// A message in the words of its recipient. One without alerts is a test.
 pub(super) struct AlertMessage<'a> {
@@ -23,22 +25,50 @@ impl AlertMessage<'_> {
     }
 
     pub(super) fn subject(&self) -> String {
-        match (self.only(), self.due.is_escalation) {
-            (Some(alert), false) => self.sentence(alert),
-            (Some(alert), true) => {
-                let values = [("alert", &*self.sentence(alert))];
-                self.words.text("message.stillOpen", &values)
-            }
-            (None, _) => self.introduction(),
+        let alert = match &self.due.listed[..] {
+            [alert] if self.due.count == 1 || self.due.is_critical() => alert,
+            _ => return self.subject_of_bundle(),
+        };
+        let mut parts = vec![self.with_details(alert)];
+        // A reader of the subject alone would take an old alert for a present one.
+        if alert.is_late || self.due.is_critical() {
+            let time = self.words.time(alert.ts_ms);
+            parts.push(self.words.text("message.time", &[("value", &time)]));
+        }
+        parts.extend(self.earlier(&self.due.listed));
+        let subject = parts.join(". ");
+        match self.due.is_escalation {
+            true => self.words.text("message.stillOpen", &[("alert", &subject)]),
+            false => subject,
         }
     }
 
-    /// The text, with as many of the newest alerts as fit into `chars_max` characters.
+    fn subject_of_bundle(&self) -> String {
+        let mut subject = self.introduction();
+        for (at, alert) in merged(&self.due.listed).iter().enumerate() {
+            let longer = format!("{subject} {}.", self.with_marks(alert));
+            if at > 0 && longer.chars().count() + " ...".len() > SUBJECT_CHARS_MAX {
+                return subject + " ...";
+            }
+            subject = longer;
+        }
+        subject
+    }
+
+    /// The text in at most `chars_max` characters. If it is too long, alerts with the same subject
+    /// share a line, and then the first lines are left out.
     pub(super) fn text(&self, chars_max: usize) -> String {
-        let mut texts = (1..=self.due.listed.len()).rev().map(|n| self.listing(n));
-        texts
-            .find(|text| text.chars().count() <= chars_max)
-            .unwrap_or_else(|| self.subject().chars().take(chars_max).collect())
+        let fitting = |lines: &[AlertSummary]| {
+            let text = self.listing(lines);
+            (!lines.is_empty() && text.chars().count() <= chars_max).then_some(text)
+        };
+        let shortened = || {
+            let lines = merged(&self.due.listed);
+            let ends = (0..lines.len()).rev().map(|start| &lines[start..]);
+            fitting(&lines).or_else(|| ends.map_while(fitting).last())
+        };
+        let text = fitting(&self.due.listed).or_else(shortened);
+        text.unwrap_or_else(|| self.subject().chars().take(chars_max).collect())
     }
 
     fn introduction(&self) -> String {
@@ -51,20 +81,26 @@ impl AlertMessage<'_> {
         (self.words).text(key, &[("rule", self.rule), ("count", &count)])
     }
 
-    /// The whole text with the last `count` alerts.
-    fn listing(&self, count: usize) -> String {
-        let listed = &self.due.listed[self.due.listed.len() - count..];
+    /// The sentence that counts the alerts for which `listed` has no line.
+    fn earlier(&self, listed: &[AlertSummary]) -> Option<String> {
+        let count = self.due.count.saturating_sub(count_of(listed));
+        (count > 0).then(|| {
+            self.words
+                .text("message.earlier", &[("count", &count.to_string())])
+        })
+    }
+
+    /// The whole text with these lines, in the order of their times.
+    fn listing(&self, listed: &[AlertSummary]) -> String {
+        let mut by_time = Vec::from_iter(listed);
+        by_time.sort_by_key(|alert| alert.ts_ms);
         let mut lines = vec![self.introduction(), String::new()];
-        lines.extend(listed.iter().map(|alert| {
+        lines.extend(by_time.iter().map(|alert| {
             let time = self.words.time(alert.ts_ms);
-            format!("{time}  {}.", self.sentence(alert))
+            format!("{time}  {}.", self.with_details(alert))
         }));
         lines.push(String::new());
-        let earlier = self.due.count - count as u64;
-        if earlier > 0 {
-            let values = [("count", &*earlier.to_string())];
-            lines.push(self.words.text("message.earlier", &values));
-        }
+        lines.extend(self.earlier(listed));
         lines.push(self.words.zone_note());
         lines.extend(self.dashboard_url.map(|url| {
             let id = self.only().map_or("", |alert| &alert.event_id);
@@ -72,6 +108,33 @@ impl AlertMessage<'_> {
             format!("{url}/#/alerts/{id}?{LOOK_BACK}")
         }));
         lines.join("\n")
+    }
+
+    fn with_details(&self, alert: &AlertSummary) -> String {
+        let details = alert.critical.iter().flat_map(|of| {
+            [
+                ("message.plate", &of.plate),
+                ("message.driver", &of.driver),
+                ("message.place", &of.place),
+            ]
+        });
+        let known = details.filter(|(_, value)| !value.is_empty());
+        let mut parts = vec![self.with_marks(alert)];
+        parts.extend(known.map(|(key, value)| self.words.text(key, &[("value", value)])));
+        parts.join(". ")
+    }
+
+    fn with_marks(&self, alert: &AlertSummary) -> String {
+        let (mut text, count) = (self.sentence(alert), alert.count().to_string());
+        for (key, applies) in [
+            ("message.times", alert.repeats > 0),
+            ("message.late", alert.is_late),
+        ] {
+            if applies {
+                text = self.words.text(key, &[("alert", &text), ("count", &count)]);
+            }
+        }
+        text
     }
 
     /// The same sentence as in the dashboard.
@@ -101,7 +164,7 @@ mod tests {
     use meridian_geo_engine::AlertKind;
 
     use super::super::quiet::read_zone;
-    use super::super::rule::RuleRecipient;
+    use super::super::recipient::RuleRecipient;
     use super::super::words::MessageLanguage::{self, De, En, Es, Fr};
     use super::*;
     use crate::push::Units;
@@ -119,7 +182,6 @@ mod tests {
         DueMessage {
             recipient: RuleRecipient::by_mail("desk@example.com"),
             is_escalation: false,
-            total: count,
             count,
             listed: vec![alert; listed],
         }
@@ -166,14 +228,28 @@ mod tests {
 
     #[test]
     fn a_short_text_lists_fewer_alerts_and_counts_the_others() {
-        let due = due("geofenceEnter", 200, 50);
+        let mut due = due("geofenceEnter", 200, 50);
+        due.listed[0].vehicle = "Van".to_owned();
+        let short = message(&due, En).text(300);
+        assert!(
+            short.contains("Van entered") && short.contains("(49 times)"),
+            "{short}"
+        );
+        for (number, alert) in due.listed.iter_mut().enumerate() {
+            alert.vehicle = format!("Van {number}");
+        }
         let message = message(&due, En);
-        assert_eq!(message.subject(), "The rule “Gate” reports 200 alerts.");
+        let subject = message.subject();
+        assert!(subject.starts_with("The rule “Gate” reports 200 alerts. Van 0 entered Yard."));
+        assert!(subject.chars().count() <= SUBJECT_CHARS_MAX, "{subject}");
         assert!(message.text(usize::MAX).contains("150 earlier alerts"));
         let short = message.text(300);
         let earlier = 200 - short.matches("entered").count();
         assert!(short.chars().count() <= 300 && earlier < 200, "{short}");
         assert!(short.contains(&format!("{earlier} earlier")), "{short}");
-        assert_eq!(message.text(70), message.subject());
+        assert_eq!(
+            message.text(70),
+            String::from_iter(subject.chars().take(70))
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Rules that tell people of alerts: by mail, in browsers, and through services for SMS or chat.
+//! Rules that tell people of alerts: in the dashboard, by mail, in browsers, by SMS or chat.
 //!
 //! `event log ─► sink ─► pending alerts ─► notifier ─► backlog of a rule ─► channels`. The leader
 //! of a shard runs the sink `notifications`, which stores the alerts that a rule selects in the
@@ -7,26 +7,34 @@
 
 mod backlog;
 mod channels;
+mod erasure;
 mod failures;
+mod hours;
 mod mail;
 mod message;
 mod notifier;
 mod operations;
 mod options;
+mod page;
 mod pending;
+mod preview;
+mod queue;
 mod quiet;
+mod recipient;
 mod rule;
+mod sending;
 mod service;
 mod sink;
+mod summary;
+mod survey;
 mod template;
 mod transport;
 mod vehicles;
 mod words;
 
-pub use backlog::DueMessage;
-pub(crate) use backlog::retry_delay_ms;
 pub(crate) use channels::count;
 pub use channels::{ChannelError, Channels};
+pub use erasure::erase;
 pub(crate) use failures::FailureReports;
 pub use failures::{DeliveryFailure, TestMessage};
 pub use mail::{
@@ -36,9 +44,15 @@ pub use mail::{
 pub use notifier::start;
 pub use operations::{rule_failures, save_rule, test_rule};
 pub use options::{MissingChannel, NotificationOptions};
+pub use page::{RuleMessage, page_rules_since_ms, rule_messages};
+pub use preview::{RulePreview, RulePreviewError, preview_rule};
+pub use queue::DueMessage;
+pub(crate) use queue::retry_delay_ms;
 pub(crate) use quiet::{read_time, read_zone};
-pub use rule::{AlertRule, Channel, RuleRecipient};
-pub(crate) use rule::{check_name, check_recipients};
+pub(crate) use recipient::check_recipients;
+pub use recipient::{Channel, RuleRecipient};
+pub use rule::AlertRule;
+pub(crate) use rule::check_name;
 pub use service::{MessageService, MessageServiceError};
 pub use sink::NotificationSink;
 pub use template::{BodyFormat, BodyTemplate, BodyTemplateError};

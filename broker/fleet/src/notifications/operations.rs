@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use meridian_auth::Scope;
+use meridian_core::agreed::LogVersion;
 use meridian_node::node::Node;
 
-use super::backlog::{DueMessage, RuleBacklog};
+use super::backlog::failures_of;
 use super::failures::{DeliveryFailure, TestMessage};
 use super::options::NotificationOptions;
-use super::rule::{AlertRule, Channel};
+use super::queue::DueMessage;
+use super::recipient::Channel;
+use super::rule::AlertRule;
 use super::transport::RuleTransport;
 use crate::saved::{RuleMistake, SavedSettings, SavedSettingsError, WantedSettings, fence_id};
 
@@ -20,6 +23,22 @@ pub async fn save_rule(
     id: &str,
     rule: AlertRule,
 ) -> Result<Arc<SavedSettings<AlertRule>>, SavedSettingsError> {
+    let wanted = wanted_rule(node, scope, id, rule)?;
+    wanted.settings.check(options)?;
+    let format = &node.broker.tracking.log_format;
+    if wanted.settings.needs_release_0_4() && !format.may_write(LogVersion::V7).await {
+        return Err(SavedSettingsError::MixedReleases);
+    }
+    wanted.save(node, scope).await
+}
+
+/// The rule with the regions and the fences of its owner.
+pub(super) fn wanted_rule(
+    node: &Node,
+    scope: &Scope,
+    id: &str,
+    rule: AlertRule,
+) -> Result<WantedSettings<AlertRule>, SavedSettingsError> {
     let mut wanted = WantedSettings::new(node, scope, id, rule)?;
     if let Some(tenant) = &wanted.tenant {
         // First, because the other checks would tell which services exist.
@@ -28,8 +47,7 @@ pub async fn save_rule(
             *fence = fence_id(node, tenant, fence);
         }
     }
-    wanted.settings.check(options)?;
-    wanted.save(node, scope).await
+    Ok(wanted)
 }
 
 /// A service writes to the chats of the provider, or at its cost.
@@ -40,7 +58,7 @@ fn refuse_services(rule: &AlertRule) -> Result<(), RuleMistake> {
     ] {
         let mut channels = recipients.iter().map(|recipient| recipient.channel);
         if let Some(at) = channels.position(|channel| channel == Channel::Service) {
-            let detail = "a rule of a tenant may use only the channels mail and browser";
+            let detail = "a rule of a tenant may use only the channels page, mail and browser";
             return Err(RuleMistake::new(format!("{field}/{at}"), detail));
         }
     }
@@ -53,8 +71,9 @@ pub fn rule_failures(
     scope: &Scope,
     rule: &SavedSettings<AlertRule>,
 ) -> Vec<DeliveryFailure> {
-    let backlog = node.records(Scope::cluster(), |records| RuleBacklog::of(records, rule));
-    let failures = backlog.failures().into_iter();
+    let failures = node
+        .records(Scope::cluster(), |records| failures_of(records, rule))
+        .into_iter();
     failures.map(|failure| failure.shown_to(scope)).collect()
 }
 
@@ -75,7 +94,6 @@ pub async fn test_rule(
         let test = DueMessage {
             recipient,
             is_escalation: false,
-            total: 0,
             count: 0,
             listed: Vec::new(),
         };

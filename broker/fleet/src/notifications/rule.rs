@@ -1,23 +1,23 @@
 //! A rule: the alerts that it selects, their recipients, and the times of its messages.
 
 use jiff::tz::TimeZone;
+use meridian_core::severity::AlertSeverity;
 use meridian_geo_engine::AlertKind;
 use meridian_proto::v1::Alert;
 use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::mail::{MailError, read_address};
-use super::options::{MissingChannel, NotificationOptions};
+use super::hours::EventHours;
+use super::options::NotificationOptions;
 use super::quiet::{QuietHours, read_zone};
+use super::recipient::{Channel, RuleRecipient, check_recipients};
 use super::vehicles::{KnownVehicle, VehicleChoice, is_allowed};
 use super::words::MessageLanguage;
 use crate::push::Units;
 use crate::saved::{RuleMistake, SavedKind};
 
-const RECIPIENTS_MAX: usize = 20;
 const NAME_CHARS_MAX: usize = 100;
-const ADDRESS_BYTES_MAX: usize = 254;
 const DAY_S: u32 = 86_400;
 
 /// Tells recipients of the alerts that meet all conditions. An empty list sets no condition.
@@ -30,6 +30,17 @@ pub struct AlertRule {
     pub enabled: bool,
     /// Types of alerts, such as `geofenceEnter`.
     pub types: Vec<String>,
+    // Release 0.3 cannot read a rule that has one of the next four members, even an empty one.
+    /// Reasons of alerts, such as `sos`, regardless of case.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<String>,
+    /// Reasons that are left out, such as `schedule_ended`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub except_reasons: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub severities: Vec<AlertSeverity>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hours: Option<EventHours>,
     /// Ids of fences.
     pub fences: Vec<String>,
     /// Patterns of the ids or names of vehicles, regardless of case: `*` matches any characters.
@@ -41,11 +52,11 @@ pub struct AlertRule {
     /// From 1 to 20.
     pub recipients: Vec<RuleRecipient>,
     /// Shortest time between two messages to a recipient, seconds. The alerts of that time become
-    /// one message.
+    /// one message. Critical alerts wait neither for it nor for the end of quiet hours.
     pub interval_s: u32,
     pub quiet: Option<QuietHours>,
     pub escalation: Option<Escalation>,
-    /// Time zone of the quiet hours and of the times in messages, such as `Europe/Helsinki`.
+    /// Time zone of `hours`, `quiet` and the times in messages, such as `Europe/Helsinki`.
     pub time_zone: String,
     pub language: MessageLanguage,
     pub units: Units,
@@ -60,35 +71,16 @@ pub struct Escalation {
     pub recipients: Vec<RuleRecipient>,
 }
 
-/// The receiver of messages.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RuleRecipient {
-    pub channel: Channel,
-    /// For the channel `service`: its name in the configuration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub service: Option<String>,
-    /// A mail address, the name of the user of browsers, or the value of `{{to}}` for a service.
-    #[serde(default)]
-    pub to: String,
-}
-
-/// The way of a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Channel {
-    Mail,
-    Browser,
-    Service,
-}
-
 impl Default for AlertRule {
     fn default() -> Self {
         AlertRule {
             name: String::new(),
             enabled: true,
             types: Vec::new(),
+            reasons: Vec::new(),
+            except_reasons: Vec::new(),
+            severities: Vec::new(),
+            hours: None,
             fences: Vec::new(),
             devices: Vec::new(),
             groups: Vec::new(),
@@ -121,15 +113,9 @@ impl AlertRule {
     /// Checks the rule, also against the channels of the configuration.
     pub(super) fn check(&self, options: &NotificationOptions) -> Result<(), RuleMistake> {
         check_name(&self.name)?;
-        let known = AlertKind::ALL.map(AlertKind::as_str);
-        let is_unknown = |kind: &String| !known.contains(&kind.as_str());
-        if let Some(at) = self.types.iter().position(is_unknown) {
-            let detail = format!("must be one of {}", known.join(", "));
-            return Err(RuleMistake::new(format!("/types/{at}"), detail));
-        }
+        self.check_conditions()?;
         check_recipients("/recipients", &self.recipients, options)?;
         check_seconds("/interval_s", self.interval_s)?;
-        read_zone(&self.time_zone)?;
         self.quiet.iter().try_for_each(QuietHours::check)?;
         if let Some(escalation) = &self.escalation {
             check_seconds("/escalation/after_s", escalation.after_s)?;
@@ -138,15 +124,73 @@ impl AlertRule {
         Ok(())
     }
 
-    pub(super) fn selects(&self, alert: &Alert, vehicle: &KnownVehicle) -> bool {
-        let vehicles = VehicleChoice {
+    /// Checks the members that select alerts.
+    pub(super) fn check_conditions(&self) -> Result<(), RuleMistake> {
+        let known = AlertKind::ALL.map(AlertKind::as_str);
+        let is_unknown = |kind: &String| !known.contains(&kind.as_str());
+        if let Some(at) = self.types.iter().position(is_unknown) {
+            let detail = format!("must be one of {}", known.join(", "));
+            return Err(RuleMistake::new(format!("/types/{at}"), detail));
+        }
+        for (field, reasons) in [
+            ("reasons", &self.reasons),
+            ("except_reasons", &self.except_reasons),
+        ] {
+            let is_wrong = |one: &String| one.is_empty() || one.trim() != one || one.contains(',');
+            if let Some(at) = reasons.iter().position(is_wrong) {
+                let detail = "must be one reason, such as sos, without a comma or outer spaces";
+                return Err(RuleMistake::new(format!("/{field}/{at}"), detail));
+            }
+        }
+        read_zone(&self.time_zone)?;
+        self.hours.iter().try_for_each(EventHours::check)
+    }
+
+    /// Whether a node of release 0.3 would take the rule for missing, and drop its alerts.
+    pub(super) fn needs_release_0_4(&self) -> bool {
+        !self.reasons.is_empty()
+            || !self.except_reasons.is_empty()
+            || !self.severities.is_empty()
+            || self.hours.is_some()
+            || self.channels().any(|channel| channel == Channel::Page)
+    }
+
+    pub(super) fn vehicles(&self) -> VehicleChoice<'_> {
+        VehicleChoice {
             devices: &self.devices,
             groups: &self.groups,
             regions: &self.regions,
-        };
+        }
+    }
+
+    /// `alert` has its severity, and the vehicle of its time.
+    pub(super) fn selects(&self, alert: &Alert) -> bool {
+        let is_its = |severity: &AlertSeverity| severity.as_str() == alert.severity();
         is_allowed(&self.types, Some(&alert.r#type))
+            && is_allowed(&self.regions, Some(&alert.region))
             && is_allowed(&self.fences, alert.fence.as_ref().map(|fence| &fence.id))
-            && vehicles.has(vehicle)
+            && (self.severities.is_empty() || self.severities.iter().any(is_its))
+            && self.selects_reason(alert.reason())
+            && self.vehicles().has(&KnownVehicle::of_alert(alert))
+            && self
+                .hours
+                .iter()
+                .all(|hours| hours.has(alert.ts_ms, &self.zone()))
+    }
+
+    /// Trackers join alarms with commas. One that is left out does not hide an SOS beside it.
+    fn selects_reason(&self, reasons: &str) -> bool {
+        reasons.split(',').any(|reason| {
+            let is_it = |one: &String| one.to_lowercase() == reason.trim().to_lowercase();
+            (self.reasons.is_empty() || self.reasons.iter().any(is_it))
+                && !self.except_reasons.iter().any(is_it)
+        })
+    }
+
+    /// The channel of each recipient, also of the escalation.
+    pub fn channels(&self) -> impl Iterator<Item = Channel> {
+        let all = self.recipients.iter().chain(self.further_recipients());
+        all.map(|recipient| recipient.channel)
     }
 
     /// The recipients of the escalation; none without one.
@@ -160,91 +204,12 @@ impl AlertRule {
     }
 }
 
-impl Channel {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Channel::Mail => "mail",
-            Channel::Browser => "browser",
-            Channel::Service => "service",
-        }
-    }
-}
-
-impl RuleRecipient {
-    pub fn by_mail(address: &str) -> Self {
-        RuleRecipient {
-            channel: Channel::Mail,
-            service: None,
-            to: address.to_owned(),
-        }
-    }
-
-    fn check(&self, options: &NotificationOptions) -> Result<(), RecipientMistake> {
-        if self.to.len() > ADDRESS_BYTES_MAX || self.to.contains(char::is_control) {
-            return Err(RecipientMistake::NotOneLine);
-        }
-        match self.channel {
-            Channel::Mail | Channel::Browser if self.service.is_some() => {
-                Err(RecipientMistake::NeedlessService)
-            }
-            Channel::Mail => {
-                options.mail()?;
-                read_address(&self.to)?;
-                Ok(())
-            }
-            Channel::Browser if options.push.is_none() => Err(MissingChannel::Push.into()),
-            Channel::Browser => Ok(()),
-            Channel::Service => match options.service(self.service.as_deref())?.needs_address() {
-                true if self.to.is_empty() => Err(RecipientMistake::NoAddress),
-                _ => Ok(()),
-            },
-        }
-    }
-}
-
-/// Why the node cannot send to a recipient.
-#[derive(Debug, thiserror::Error)]
-enum RecipientMistake {
-    #[error("must be one line of at most {ADDRESS_BYTES_MAX} bytes")]
-    NotOneLine,
-    #[error("may name a service only with the channel `service`")]
-    NeedlessService,
-    #[error("needs an address for this service")]
-    NoAddress,
-    #[error("is in the list twice")]
-    Repeated,
-    #[error(transparent)]
-    Channel(#[from] MissingChannel),
-    #[error(transparent)]
-    Mail(#[from] MailError),
-}
-
 /// Checks the field `name`.
 pub(crate) fn check_name(name: &str) -> Result<(), RuleMistake> {
     let is_too_long = name.chars().count() > NAME_CHARS_MAX;
     if name.trim().is_empty() || is_too_long || name.contains(char::is_control) {
         let detail = format!("must be one line of 1 to {NAME_CHARS_MAX} characters");
         return Err(RuleMistake::new("/name", detail));
-    }
-    Ok(())
-}
-
-/// Checks the list of recipients in a field.
-pub(crate) fn check_recipients(
-    field: &str,
-    recipients: &[RuleRecipient],
-    options: &NotificationOptions,
-) -> Result<(), RuleMistake> {
-    if !(1..=RECIPIENTS_MAX).contains(&recipients.len()) {
-        let detail = format!("must have from 1 to {RECIPIENTS_MAX} recipients");
-        return Err(RuleMistake::new(field, detail));
-    }
-    for (at, recipient) in recipients.iter().enumerate() {
-        let checked = match recipients[..at].contains(recipient) {
-            true => Err(RecipientMistake::Repeated),
-            false => recipient.check(options),
-        };
-        checked.map_err(|error| RuleMistake::new(format!("{field}/{at}"), error.to_string()))?;
     }
     Ok(())
 }
@@ -284,9 +249,8 @@ mod tests {
                 }),
                 ..Default::default()
             };
-            let vehicle = KnownVehicle::default();
-            assert_eq!(rule.selects(&alert, &vehicle), expected, "{alert:?}");
-            assert!(AlertRule::default().selects(&alert, &vehicle));
+            assert_eq!(rule.selects(&alert), expected, "{alert:?}");
+            assert!(AlertRule::default().selects(&alert));
         }
     }
 }

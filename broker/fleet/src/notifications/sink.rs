@@ -9,21 +9,27 @@ use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_node::node::Node;
+use meridian_proto::v1::Alert;
 use meridian_sinks::{
-    Confirmed, CursorStore, Cursors, DestinationScope, Event, EventRecord, Sink, SinkError,
+    Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
 
-use super::pending::{AlertPlace, AlertSummary, PendingAlert, PendingBatch};
+use super::pending::{AlertPlace, PendingAlert, PendingBatch};
 use super::rule::AlertRule;
-use super::vehicles::known_vehicle;
-use crate::alert_log;
+use super::sending::POLL_INTERVAL;
+use super::summary::AlertSummary;
+use crate::alert_log::{self, critical_place, is_critical};
 use crate::places::PlaceFences;
 use crate::saved::{self, SavedSettings};
 
-/// Shortest time between two batches of this node in the meta group.
+/// Shortest time between two batches of this node in the meta group, unless they are urgent.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
+/// Alerts of one record.
+const BATCH_ALERTS_MAX: usize = 500;
 /// Size of all pending alerts. Further ones wait in the event logs.
 const PENDING_BYTES_MAX: usize = 2 << 20;
+/// How long a batch waits for room among them.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A rule gets no alerts from the time before it, except by this margin for the clocks of nodes.
 const CLOCKS_DIFFER_MS_MAX: i64 = 2000;
 
@@ -44,8 +50,7 @@ impl NotificationSink {
         }
     }
 
-    fn select(&self, batch: &[EventRecord]) -> Vec<PendingAlert> {
-        let meta = &self.node.cluster.meta;
+    fn select(&self, batch: &[Record]) -> Vec<PendingAlert> {
         let rules = saved::list::<AlertRule>(&self.node, Scope::cluster()).into_iter();
         let accounts = self.node.broker.auth.cluster();
         let mut rules: Vec<_> = rules.filter_map(|rule| rule.in_force(accounts)).collect();
@@ -54,20 +59,35 @@ impl NotificationSink {
             return Vec::new();
         }
         let places = PlaceFences::read(&self.node);
-        let select = |record: &EventRecord| {
-            let alert = match &record.event {
-                Event::Alert(alert) if !places.is_visit(alert) => alert,
-                _ => return None,
-            };
-            let age = alert_log::age(&self.node, record)?;
-            let raised_ms = wall_ms() - i64::try_from(age.as_millis()).ok()?;
-            let vehicle = known_vehicle(&meta.lock(), &alert.region, &alert.device);
+        let select = |record| self.select_in(record, &rules, &places);
+        batch.iter().filter_map(select).flatten().collect()
+    }
+
+    /// A correction is news for the rules that select only the right alert, and a withdrawal for
+    /// those that selected only the wrong one.
+    fn select_in(
+        &self,
+        record: &Record,
+        rules: &[Arc<SavedSettings<AlertRule>>],
+        places: &PlaceFences,
+    ) -> Option<Vec<PendingAlert>> {
+        let (right, wrong, is_late) = match &record.content {
+            Content::Event(Event::Alert(alert)) => (Some(alert), None, false),
+            Content::Correction(of) => (of.alert.as_ref(), of.before.as_ref(), true),
+            _ => return None,
+        };
+        let wrong = wrong.map(|alert| self.node.vehicles().add_to(alert));
+        let age = alert_log::age(&self.node, record)?;
+        let raised_ms = wall_ms() - i64::try_from(age.as_millis()).ok()?;
+        let for_rules_of_only = |alert: Option<&Alert>, other: Option<&Alert>| {
+            let alert = alert.filter(|alert| !places.is_visit(alert))?;
+            let other = other.filter(|other| is_critical(other) == is_critical(alert));
             let selects = |rule: &&Arc<SavedSettings<AlertRule>>| {
                 raised_ms >= rule.created_ms - CLOCKS_DIFFER_MS_MAX
-                    && rule.settings.selects(alert, &vehicle)
+                    && rule.settings.selects(alert)
+                    && !other.is_some_and(|other| rule.settings.selects(other))
             };
-            let ids = rules.iter().filter(selects).map(|rule| rule.id.clone());
-            let ids: Vec<String> = ids.collect();
+            let ids = Vec::from_iter(rules.iter().filter(selects).map(|rule| rule.id.clone()));
             (!ids.is_empty()).then(|| PendingAlert {
                 shard: record.shard.clone(),
                 place: AlertPlace {
@@ -75,22 +95,33 @@ impl NotificationSink {
                     offset: record.offset,
                 },
                 rules: ids,
-                summary: AlertSummary::new(alert, &vehicle),
+                withdrawn_from: Vec::new(),
+                summary: AlertSummary::new(alert, critical_place(&self.node, alert), is_late),
             })
         };
-        batch.iter().filter_map(select).collect()
+        let new = for_rules_of_only(right, wrong.as_ref());
+        let withdrawn = for_rules_of_only(wrong.as_ref(), right).map(|alert| PendingAlert {
+            withdrawn_from: alert.rules,
+            rules: Vec::new(),
+            ..alert
+        });
+        Some(new.into_iter().chain(withdrawn).collect())
     }
 
     async fn store(&mut self, batch: &PendingBatch) -> Result<(), SinkError> {
-        runtime::sleep_until(self.not_before).await;
         let table = self.node.table::<PendingBatch>(Scope::cluster());
-        let bytes: usize = table.list().iter().map(|pending| pending.bytes()).sum();
-        if bytes > PENDING_BYTES_MAX {
-            return Err(SinkError::Retry(
-                "the leader of the group meta does not send the notifications: give all nodes the \
-                 same section `notifications`"
-                    .to_owned(),
-            ));
+        let begun = runtime::now();
+        // After a failure, the pipeline would pause for longer and then send single events.
+        while table.list().iter().map(|one| one.bytes()).sum::<usize>() > PENDING_BYTES_MAX {
+            if runtime::since(begun) >= ROOM_TIMEOUT {
+                return Err(SinkError::Retry(
+                    "the leader of the group meta does not keep up with the notifications: look \
+                     for rules whose messages fail, and give all nodes the same section \
+                     `notifications`"
+                        .to_owned(),
+                ));
+            }
+            runtime::sleep(POLL_INTERVAL).await;
         }
         let stored = table.put(batch.id(), |_| batch.clone()).await;
         self.not_before = runtime::now() + STORE_INTERVAL;
@@ -108,12 +139,23 @@ impl Sink for NotificationSink {
         alert_log::open(&self.node, &*self.cursors, &Cursors::new(), shards)
     }
 
-    async fn write(
+    async fn write_records(
         &mut self,
-        batch: &[EventRecord],
+        batch: &[Record],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
-        if let Some(pending) = PendingBatch::new(self.select(batch)) {
+        let alerts = self.select(batch);
+        // A sink that is behind does not pause, because a critical alert may follow in the log.
+        let age = batch
+            .first()
+            .and_then(|first| alert_log::age(&self.node, first));
+        let is_urgent = age > Some(2 * STORE_INTERVAL)
+            || alerts.iter().any(|alert| alert.summary.critical.is_some());
+        if !alerts.is_empty() && !is_urgent {
+            runtime::sleep_until(self.not_before).await;
+        }
+        let parts = alerts.chunks(BATCH_ALERTS_MAX).map(<[_]>::to_vec);
+        for pending in Vec::from_iter(parts.filter_map(PendingBatch::new)) {
             self.store(&pending).await?;
         }
         self.cursors.confirmed(cursors);

@@ -2,7 +2,7 @@
 
 use meridian_node::node::Node;
 
-use super::backlog::DueMessage;
+use super::queue::DueMessage;
 use super::rule::AlertRule;
 use crate::saved::SavedSettings;
 
@@ -11,8 +11,8 @@ pub trait RuleTransport: Send + Sync + 'static {
     /// The backlog of the rule keeps its text, and users read it.
     type Error: std::error::Error + Send;
 
-    /// Returns when the message is accepted. It needs a time limit, because the next messages of
-    /// the rule wait for it. The future is dropped when the lead ends.
+    /// Returns when the message is accepted. It needs a time limit, because the next messages to
+    /// the recipient wait for it. The future is dropped when the lead ends.
     fn send(
         &self,
         node: &Node,

@@ -1,6 +1,7 @@
 //! The vehicles that a rule or a report is about.
 
 use meridian_geo_engine::glob_matches;
+use meridian_proto::v1::Alert;
 use meridian_shard::MetaState;
 
 /// A device with the name, the plate and the group by which people know it.
@@ -13,7 +14,21 @@ pub struct KnownVehicle {
     pub group: Option<String>,
 }
 
-/// Looks up a device. Rules and reports get names and groups only from here.
+impl KnownVehicle {
+    /// The vehicle as it was at the time of the alert.
+    pub(super) fn of_alert(alert: &Alert) -> Self {
+        let vehicle = alert.vehicle.as_deref().cloned().unwrap_or_default();
+        KnownVehicle {
+            region: alert.region.clone(),
+            device: alert.device.clone(),
+            name: vehicle.name,
+            plate: vehicle.plate,
+            group: vehicle.group,
+        }
+    }
+}
+
+/// Looks up the present vehicle of a device.
 pub(crate) fn known_vehicle(meta: &MetaState, region: &str, device: &str) -> KnownVehicle {
     let described = meta.vehicles().of(region, device).unwrap_or_default();
     KnownVehicle {

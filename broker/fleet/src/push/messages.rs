@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::subscription::PushSubscription;
 
-/// More alerts than this at once become one message with their number.
+/// More alerts than this at once become one message with their number, except critical ones.
 const EACH_MAX: usize = 3;
 /// Longest description of an alert, bytes. Push services take 4096 with the encryption, which needs
 /// 103, and there are the language and the units, too.
@@ -27,15 +27,13 @@ pub(super) struct Raised {
     records: Vec<EventRecord>,
     region: String,
     content: Value,
+    is_critical: bool,
     until: Instant,
 }
 
 impl Raised {
-    /// Returns `None` for events that are no alerts.
-    pub(super) fn new(record: &EventRecord, until: Instant) -> Option<Self> {
-        let Event::Alert(alert) = &record.event else {
-            return None;
-        };
+    /// Exactly the critical alerts have a `place`. A late one came as a correction.
+    pub(super) fn new(alert: &Alert, place: Option<&str>, is_late: bool, until: Instant) -> Self {
         let vehicle = alert.vehicle.iter();
         let names = vehicle.flat_map(|one| [&one.name, &one.plate, &one.group, &one.driver]);
         let named = |name: &String| EventRecord {
@@ -43,14 +41,17 @@ impl Raised {
                 device: name.to_lowercase(),
                 ..alert.clone()
             }),
-            ..record.clone()
+            shard: alert.shard.clone(),
+            offset: alert.offset,
+            at_ms: alert.received_ts_ms,
         };
-        Some(Raised {
+        Raised {
             records: names.flatten().chain([&alert.device]).map(named).collect(),
             region: alert.region.clone(),
-            content: content(alert),
+            content: content(alert, place, is_late),
+            is_critical: place.is_some(),
             until,
-        })
+        }
     }
 }
 
@@ -58,6 +59,7 @@ impl Raised {
 pub(super) struct PushMessage {
     pub(super) browser: Arc<PushSubscription>,
     pub(super) text: String,
+    pub(super) is_critical: bool,
     /// After this time, the message is worth nothing.
     pub(super) until: Instant,
 }
@@ -91,33 +93,32 @@ impl BrowserFilter {
                 && self.subscription.regions.has(&alert.region)
                 && alert.records.iter().any(|one| self.filter.passes(one))
         };
-        let wanted: Vec<&Raised> = alerts.iter().filter(is_wanted).collect();
-        let last = wanted.iter().map(|alert| alert.until).max();
-        match last {
-            Some(until) if wanted.len() > EACH_MAX => {
-                vec![self.message(json!({ "count": wanted.len() }), until)]
-            }
-            _ => {
-                let each = wanted.into_iter();
-                each.map(|alert| self.message(alert.content.clone(), alert.until))
-                    .collect()
-            }
+        let wanted = alerts.iter().filter(is_wanted);
+        let (mut single, others): (Vec<_>, Vec<_>) = wanted.partition(|alert| alert.is_critical);
+        let last = others.iter().map(|alert| alert.until).max();
+        let last = last.filter(|_| others.len() > EACH_MAX);
+        let number = last.map(|until| self.message(json!({ "count": others.len() }), false, until));
+        if number.is_none() {
+            single.extend(others);
         }
+        let message = |one: &Raised| self.message(one.content.clone(), one.is_critical, one.until);
+        single.into_iter().map(message).chain(number).collect()
     }
 
-    fn message(&self, mut content: Value, until: Instant) -> PushMessage {
+    fn message(&self, mut content: Value, is_critical: bool, until: Instant) -> PushMessage {
         content["language"] = self.subscription.language.as_str().into();
         content["units"] = json!(self.subscription.units);
         PushMessage {
             browser: Arc::clone(&self.subscription),
             text: content.to_string(),
+            is_critical,
             until,
         }
     }
 }
 
 /// An alert with the members of the API that the sentence needs.
-fn content(alert: &Alert) -> Value {
+fn content(alert: &Alert, place: Option<&str>, is_late: bool) -> Value {
     let short = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
     let fence = alert.fence.as_ref();
     let battery_pct = alert.position.as_ref().and_then(|fix| fix.battery_pct);
@@ -131,6 +132,14 @@ fn content(alert: &Alert) -> Value {
     });
     if let Some(name) = alert.vehicle.as_ref().and_then(|one| one.name.as_deref()) {
         described["vehicle"] = json!({ "name": short(name) });
+    }
+    if let Some(place) = place {
+        let vehicle = alert.vehicle.clone().unwrap_or_default();
+        described["severity"] = alert.severity().into();
+        described["vehicle"]["plate"] = vehicle.plate.as_deref().map(short).into();
+        described["vehicle"]["driver"] = vehicle.driver.as_deref().map(short).into();
+        described["place"] = place.into();
+        described["late"] = is_late.into();
     }
     match described.to_string().len() {
         ..=ALERT_BYTES_MAX => json!({ "alert": described }),
@@ -157,13 +166,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        let record = EventRecord {
-            shard: region.to_owned(),
-            offset: 7,
-            at_ms: 0,
-            event: Event::Alert(alert),
-        };
-        Raised::new(&record, Instant::now()).unwrap()
+        Raised::new(&alert, None, false, Instant::now())
     }
 
     fn texts(browser: &BrowserFilter, alerts: &[Raised], regions: &VisibleRegions) -> Vec<Value> {
@@ -204,12 +207,10 @@ mod tests {
         let mut wanted = subscription("https://a.example/1", None);
         wanted.devices = vec!["*north*".to_owned()];
         let unnamed = raised("a", "hel", "yard");
-        let mut record = unnamed.records[0].clone();
-        if let Event::Alert(alert) = &mut record.event {
-            let vehicle = alert.vehicle.get_or_insert_default();
-            (vehicle.name, vehicle.group) = (Some("Van 7".to_owned()), Some("North".to_owned()));
-        }
-        let alerts = [unnamed, Raised::new(&record, Instant::now()).unwrap()];
+        let mut alert = Alert::default();
+        let vehicle = alert.vehicle.get_or_insert_default();
+        (vehicle.name, vehicle.group) = (Some("Van 7".to_owned()), Some("North".to_owned()));
+        let alerts = [unnamed, Raised::new(&alert, None, false, Instant::now())];
         let texts = texts(
             &BrowserFilter::new(wanted.into()),
             &alerts,

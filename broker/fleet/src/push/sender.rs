@@ -8,6 +8,7 @@ use meridian_base::runtime;
 use meridian_node::node::Node;
 use meridian_sinks::CursorStore;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::PushOptions;
 use super::messages::PushMessage;
@@ -18,13 +19,18 @@ use super::subscription::{remove, subscriptions};
 /// First pause before a message is sent again, if the service asks for none. It doubles each time.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+/// Critical messages that wait for another attempt. Further ones are tried only once.
+const POSTPONED_MAX: usize = 10_000;
 /// Problems that are logged each second.
 const LOGGED_PER_S: u32 = 1;
 
 /// See the module.
 pub(super) struct PushSender {
     node: Arc<Node>,
-    services: Arc<Services>,
+    services: Services,
+    /// Critical messages do not wait for a turn behind the others.
+    critical_services: Services,
+    postponed: Arc<Semaphore>,
     pub(super) progress: PushProgress,
     /// The last problem of a service, until it accepts a message.
     problem: Mutex<Option<String>>,
@@ -39,7 +45,9 @@ impl PushSender {
     ) -> Self {
         PushSender {
             node,
-            services: Arc::new(Services::new(options)),
+            services: Services::new(Arc::clone(&options)),
+            critical_services: Services::new(options),
+            postponed: Arc::new(Semaphore::new(POSTPONED_MAX)),
             progress: PushProgress::new(cursors),
             problem: Mutex::default(),
             log: LogPace::new(LOGGED_PER_S),
@@ -53,10 +61,20 @@ impl PushSender {
 
     /// Sends a message of this batch. Tries again as long as the service wants that and the message
     /// is worth it.
-    pub(super) async fn deliver(self: Arc<Self>, message: PushMessage, batch: usize) {
+    pub(super) async fn deliver(
+        self: Arc<Self>,
+        message: PushMessage,
+        batch: usize,
+        place: OwnedSemaphorePermit,
+    ) {
         let mut pause = RETRY_DELAY_MIN;
         let mut answer = self.send(&message).await;
         self.progress.tried(batch);
+        // The sink waits for the places of critical messages, so a broken browser must keep none.
+        let mut place = Some(place);
+        if place.take_if(|_| message.is_critical).is_some() {
+            place = Arc::clone(&self.postponed).try_acquire_owned().ok();
+        }
         let result = loop {
             match answer {
                 PushResponse::Sent => {
@@ -73,6 +91,9 @@ impl PushSender {
                 }
                 PushResponse::Later(reason, wanted) => {
                     self.log_failure(reason);
+                    if place.is_none() {
+                        break "dropped";
+                    }
                     let wait = pause.max(wanted);
                     if runtime::now() + wait >= message.until {
                         break "expired";
@@ -91,8 +112,11 @@ impl PushSender {
 
     async fn send(&self, message: &PushMessage) -> PushResponse {
         let left = message.until.saturating_duration_since(runtime::now());
-        let sent = self.services.send(&message.browser, &message.text, left);
-        sent.await
+        let services = match message.is_critical {
+            true => &self.critical_services,
+            false => &self.services,
+        };
+        services.send(&message.browser, &message.text, left).await
     }
 
     /// The user may have switched notifications off since.

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use meridian_base::runtime::{self, wall_ms};
 use meridian_node::node::Node;
+use meridian_proto::v1::Alert;
 use meridian_sinks::{
-    Confirmed, CursorStore, Cursors, DestinationScope, Event, EventRecord, Sink, SinkError,
+    Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -15,12 +16,14 @@ use super::PushOptions;
 use super::messages::{BrowserFilter, PushMessage, Raised};
 use super::sender::{PushSender, count};
 use super::subscription::subscriptions;
-use crate::alert_log;
+use crate::alert_log::{self, critical_place, is_critical};
 use crate::places::PlaceFences;
 
 /// How long an alert is worth a message.
 const ALERT_LIFETIME: Duration = Duration::from_secs(60 * 60);
-/// Messages that are sent or wait for a push service. Further ones are dropped.
+const CRITICAL_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+/// Messages that are sent or wait for a push service. Further ones are dropped. Critical messages
+/// have as many places of their own, and further ones wait in the event log.
 const MESSAGES_MAX: usize = 10_000;
 
 /// See the module.
@@ -37,6 +40,7 @@ pub struct PushSink {
     /// The messages under way. They end with the sink.
     tasks: JoinSet<()>,
     room: Arc<Semaphore>,
+    critical_room: Arc<Semaphore>,
 }
 
 impl PushSink {
@@ -57,6 +61,7 @@ impl PushSink {
             browsers: Vec::new(),
             changed,
             tasks: JoinSet::new(),
+            critical_room: Arc::new(Semaphore::new(MESSAGES_MAX)),
             room: Arc::new(Semaphore::new(MESSAGES_MAX)),
         }
     }
@@ -72,16 +77,29 @@ impl PushSink {
         }
     }
 
+    /// The number of records at the beginning of a batch whose critical messages fit into the room.
+    fn fitting(&self, batch: &[Record]) -> usize {
+        let mut critical =
+            (0..batch.len()).filter(|at| new_alert(&batch[*at]).is_some_and(is_critical));
+        critical
+            .nth(MESSAGES_MAX / self.browsers.len().max(1))
+            .unwrap_or(batch.len())
+    }
+
     /// The messages for the alerts of a batch.
-    fn messages(&self, batch: &[EventRecord]) -> Vec<PushMessage> {
+    fn messages(&self, batch: &[Record]) -> Vec<PushMessage> {
         let now = runtime::now();
         let places = PlaceFences::read(&self.node);
-        let raised = |record: &EventRecord| {
-            if matches!(&record.event, Event::Alert(alert) if places.is_visit(alert)) {
-                return None;
-            }
-            let left = ALERT_LIFETIME.checked_sub(alert_log::age(&self.node, record)?)?;
-            Raised::new(record, now + left)
+        let raised = |record: &Record| {
+            let alert = new_alert(record).filter(|alert| !places.is_visit(alert))?;
+            let lifetime = match is_critical(alert) {
+                true => CRITICAL_LIFETIME,
+                false => ALERT_LIFETIME,
+            };
+            let left = lifetime.checked_sub(alert_log::age(&self.node, record)?)?;
+            let is_late = matches!(record.content, Content::Correction(_));
+            let place = critical_place(&self.node, alert);
+            Some(Raised::new(alert, place.as_deref(), is_late, now + left))
         };
         let alerts: Vec<Raised> = batch.iter().filter_map(raised).collect();
         let auth = &self.node.broker.auth;
@@ -94,6 +112,17 @@ impl PushSink {
     }
 }
 
+/// An alert, or a critical one that late positions have revealed.
+fn new_alert(record: &Record) -> Option<&Alert> {
+    match &record.content {
+        Content::Event(Event::Alert(alert)) => Some(alert),
+        Content::Correction(of) if of.before.is_none() => {
+            of.alert.as_ref().filter(|alert| is_critical(alert))
+        }
+        _ => None,
+    }
+}
+
 impl Sink for PushSink {
     const KIND: &'static str = "push";
     const DESTINATION_SCOPE: DestinationScope = DestinationScope::Shared;
@@ -102,9 +131,9 @@ impl Sink for PushSink {
         alert_log::open(&self.node, &*self.cursors, &self.taken, shards)
     }
 
-    async fn write(
+    async fn write_records(
         &mut self,
-        batch: &[EventRecord],
+        batch: &[Record],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
         self.know_browsers();
@@ -113,22 +142,38 @@ impl Sink for PushSink {
                 tracing::error!(%error, "The task of a notification failed");
             }
         }
+        let (batch, unsent) = batch.split_at(self.fitting(batch));
+        let mut cursors = cursors.clone();
+        cursors.extend(
+            unsent
+                .iter()
+                .rev()
+                .map(|one| (one.shard.clone(), one.offset)),
+        );
         let messages = self.messages(batch);
-        let number = self.sender.progress.begin(messages.len(), cursors);
+        // Before the batch begins, because the pipeline may drop this future while it waits.
+        let critical = messages.iter().filter(|one| one.is_critical).count();
+        let places = Arc::clone(&self.critical_room).acquire_many_owned(critical as u32);
+        let mut places = places.await.expect("it is never closed");
+        let number = self.sender.progress.begin(messages.len(), &cursors);
         for message in messages {
-            let Ok(place) = Arc::clone(&self.room).try_acquire_owned() else {
+            let place = match message.is_critical {
+                true => places.split(1),
+                false => Arc::clone(&self.room).try_acquire_owned().ok(),
+            };
+            let Some(place) = place else {
                 self.sender.progress.tried(number);
                 count("dropped");
                 continue;
             };
-            let sender = Arc::clone(&self.sender);
-            self.tasks.spawn(async move {
-                sender.deliver(message, number).await;
-                drop(place);
-            });
+            self.tasks
+                .spawn(Arc::clone(&self.sender).deliver(message, number, place));
         }
-        self.taken.extend(cursors.clone());
-        Ok(Confirmed::default())
+        self.taken.extend(cursors);
+        Ok(Confirmed {
+            unsent: unsent.len(),
+            ..Confirmed::default()
+        })
     }
 
     fn notice(&self) -> Option<String> {

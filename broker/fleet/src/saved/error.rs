@@ -10,6 +10,11 @@ pub enum SavedSettingsError {
     Unknown { noun: &'static str, id: String },
     #[error("may have only regions that you see")]
     ForeignRegions,
+    #[error(
+        "the rule was not saved: reasons, severities, hours and the channel `page` need release \
+         0.4 on all nodes; try again when all are upgraded and have connected"
+    )]
+    MixedReleases,
     #[error(transparent)]
     Mistake(#[from] RuleMistake),
     #[error(transparent)]
@@ -22,6 +27,7 @@ impl OperationError for SavedSettingsError {
             Self::Unknown { .. } => OperationErrorKind::NotFound,
             Self::ForeignRegions => OperationErrorKind::Forbidden,
             Self::Mistake(_) => OperationErrorKind::Invalid,
+            Self::MixedReleases => OperationErrorKind::Unavailable,
             Self::Table(error) => error.kind(),
         }
     }
@@ -30,7 +36,7 @@ impl OperationError for SavedSettingsError {
         match self {
             Self::ForeignRegions => Some("/regions"),
             Self::Mistake(mistake) => Some(&mistake.field),
-            Self::Unknown { .. } | Self::Table(_) => None,
+            Self::Unknown { .. } | Self::MixedReleases | Self::Table(_) => None,
         }
     }
 }

@@ -3,18 +3,27 @@
 use std::ops::Range;
 
 use super::super::quiet::QuietHours;
+use super::super::recipient::Channel;
 use super::super::rule::Escalation;
+use super::super::summary::{CriticalDetails, count_of};
 use super::*;
 
 /// A rule with its backlog. Times are seconds after midnight.
-struct Scene {
+struct Scene<const CRITICAL: bool> {
     rule: AlertRule,
-    backlog: RuleBacklog,
+    backlog: RuleBacklog<CRITICAL>,
+    /// The device of the alert with an offset.
+    device: fn(u64) -> u64,
+    delivered: Vec<DueMessage>,
     acknowledged: Vec<&'static str>,
     unreachable: &'static str,
 }
 
-fn scene(recipients: &[&str]) -> Scene {
+fn scene(recipients: &[&str]) -> Scene<false> {
+    scene_of(recipients)
+}
+
+fn scene_of<const CRITICAL: bool>(recipients: &[&str]) -> Scene<CRITICAL> {
     Scene {
         rule: AlertRule {
             recipients: recipients
@@ -24,12 +33,14 @@ fn scene(recipients: &[&str]) -> Scene {
             ..AlertRule::default()
         },
         backlog: RuleBacklog::default(),
+        device: |offset| offset,
+        delivered: Vec::new(),
         acknowledged: Vec::new(),
         unreachable: "",
     }
 }
 
-impl Scene {
+impl<const CRITICAL: bool> Scene<CRITICAL> {
     fn escalating(mut self, after_s: u32) -> Self {
         self.rule.escalation = Some(Escalation {
             after_s,
@@ -38,32 +49,56 @@ impl Scene {
         self
     }
 
-    fn begin(&mut self, now_s: i64, offsets: Range<u64>) -> Vec<DueMessage> {
-        let alert = |offset| PendingAlert {
+    fn alert(&self, offset: u64) -> PendingAlert {
+        PendingAlert {
             shard: "hel".to_owned(),
             place: AlertPlace { at_ms: 0, offset },
             rules: vec![String::new()],
+            withdrawn_from: Vec::new(),
             summary: AlertSummary {
                 event_id: format!("hel-{offset}"),
+                device: (self.device)(offset).to_string(),
+                critical: CRITICAL.then(CriticalDetails::default),
                 ..AlertSummary::default()
             },
-        };
-        let alerts: Vec<PendingAlert> = offsets.map(alert).collect();
-        let pending: Vec<&PendingAlert> = alerts.iter().collect();
-        let is_acknowledged = |id: &str| self.acknowledged.contains(&id);
-        (self.backlog).advance(&self.rule, &pending, &is_acknowledged, 1000 * now_s)
+        }
+    }
+
+    fn begin(&mut self, now_s: i64, offsets: Range<u64>) -> Vec<DueMessage> {
+        let alerts = Vec::from_iter(offsets.map(|offset| self.alert(offset)));
+        self.advance(now_s, &alerts)
+    }
+
+    fn advance(&mut self, now_s: i64, alerts: &[PendingAlert]) -> Vec<DueMessage> {
+        self.backlog.advance(&BacklogFacts {
+            rule: &self.rule,
+            pending: &Vec::from_iter(alerts),
+            is_acknowledged: &|id| self.acknowledged.contains(&id),
+            is_busy: &|_| false,
+            now_ms: 1000 * now_s,
+        })
+    }
+
+    /// By device, the number of alerts that the lines to a recipient have named.
+    fn named(&self, to: &str) -> BTreeMap<u64, u64> {
+        let mut counts = BTreeMap::new();
+        let messages = self.delivered.iter().filter(|one| one.recipient.to == to);
+        for line in messages.flat_map(|one| &one.listed) {
+            *counts.entry(line.device.parse().unwrap()).or_default() += line.count();
+        }
+        counts
     }
 
     /// The attempts at a time, each as its recipient and the number of its alerts.
     fn at(&mut self, now_s: i64, offsets: Range<u64>) -> String {
         let mut attempts = Vec::new();
         for message in self.begin(now_s, offsets) {
-            assert_eq!(message.listed.len(), LISTED_MAX.min(message.count as usize));
+            assert!(count_of(&message.listed) == message.count || message.listed.len() == 500);
             let to = &message.recipient.to;
-            let result = (to != self.unreachable).then_some(());
-            let result = result.ok_or_else(|| "down".to_owned());
-            self.backlog.record(&message, result, 1000 * now_s);
+            let error = (to == self.unreachable).then_some("down");
+            self.backlog.record(&message, error, 1000 * now_s);
             attempts.push(format!("{to} {}", message.count));
+            self.delivered.extend(error.is_none().then_some(message));
         }
         attempts.join(", ")
     }
@@ -170,4 +205,92 @@ fn alerts_beyond_the_limit_escalate_early() {
     let mut scene = scene(&["desk"]).escalating(600);
     assert_eq!(scene.at(0, 0..502), "desk 502, chief 2");
     assert_eq!(scene.at(600, 0..0), "chief 500");
+}
+
+#[test]
+fn a_flood_displaces_no_vehicle_at_any_pace_of_the_recipients() {
+    let mut scene = scene(&["desk", "yard"]);
+    scene.device = |offset| if offset % 1000 == 7 { offset } else { 0 };
+    for step in 0..30 {
+        scene.unreachable = ["yard", "yard", "desk", "", "yard"][step as usize % 5];
+        scene.at(70 * step as i64, 100 * step..100 * (step + 1));
+    }
+    scene.unreachable = "";
+    scene.at(9000, 0..0);
+    for to in ["desk", "yard"] {
+        assert_eq!(
+            scene.named(to),
+            [(0, 2997), (7, 1), (1007, 1), (2007, 1)].into()
+        );
+    }
+}
+
+#[test]
+fn a_critical_alert_and_its_escalation_wait_for_no_pause_and_never_expire() {
+    let mut scene = scene_of::<true>(&["desk"]).escalating(60);
+    scene.rule.quiet = Some(QuietHours {
+        from: "22:00".to_owned(),
+        to: "01:00".to_owned(),
+        days: Vec::new(),
+    });
+    assert_eq!(scene.at(0, 0..1), "desk 1");
+    scene.unreachable = "desk";
+    assert_eq!(scene.at(1, 1..2), "desk 1");
+    assert_eq!(scene.at(61, 0..0), "desk 1, chief 2");
+    assert_eq!(scene.at(90_000, 0..0), "desk 1");
+    assert_eq!(scene.at(90_005, 2..3), "desk 2");
+}
+
+#[test]
+fn a_flood_of_critical_alerts_waits_for_room_but_not_for_a_broken_recipient() {
+    let mut scene = scene_of::<true>(&["desk", "phone", "broken"]).escalating(1);
+    scene.rule.recipients[1].channel = Channel::Service;
+    scene.unreachable = "broken";
+    assert_eq!(scene.at(0, 0..520), "desk 500, phone 1, broken 500");
+    for now_s in 1..520 {
+        scene.at(now_s, 500..520);
+    }
+    for to in ["desk", "phone", "chief"] {
+        assert_eq!(
+            scene.named(to),
+            (0..520).map(|device| (device, 1)).collect()
+        );
+    }
+}
+
+#[test]
+fn an_alert_that_is_withdrawn_and_added_again_is_told_once() {
+    for (device, minutes, is_late, expected) in [
+        ("0", 0, true, 0),
+        ("0", -3, true, 0),
+        ("0", 60, true, 1),
+        ("1", 0, true, 1),
+        ("0", 3, false, 1),
+    ] {
+        let mut scene = scene(&["desk"]);
+        scene.device = |_| 0;
+        assert_eq!(scene.at(0, 0..1), "desk 1");
+        let (mut withdrawal, mut again) = (scene.alert(1), scene.alert(2));
+        withdrawal.withdrawn_from = std::mem::take(&mut withdrawal.rules);
+        again.summary.device = device.to_owned();
+        (again.summary.ts_ms, again.summary.is_late) = (minutes * 60_000, is_late);
+        assert_eq!(scene.advance(400, &[withdrawal]), []);
+        assert_eq!(
+            scene.advance(800, &[again]).len(),
+            expected,
+            "{device} {minutes}"
+        );
+    }
+}
+
+#[test]
+fn an_erasure_during_a_message_removes_only_the_alerts_of_its_device() {
+    let mut scene = scene(&["desk"]).escalating(60);
+    scene.device = |offset| offset % 2;
+    let under_way = scene.begin(0, 0..4);
+    assert_eq!(scene.at(1, 4..10), "");
+    scene.backlog.erase(&|alert| alert.device == "1");
+    scene.backlog.record(&under_way[0], None, 2000);
+    assert_eq!(scene.at(400, 0..0), "desk 3, chief 2");
+    assert_eq!(scene.named("desk"), [(0, 3)].into());
 }
