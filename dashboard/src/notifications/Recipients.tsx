@@ -7,10 +7,11 @@ import { Icon } from '../ui/Icon';
 import { Select } from './fields';
 
 /** A new recipient in each channel of the node. */
-export const offeredBy = ({ mail, browser, services }: Channels): Recipient[] => [
+export const offeredBy = ({ mail, browser, services, page }: Channels): Recipient[] => [
   ...(mail ? [{ channel: 'mail', to: '' } as const] : []),
   ...(browser ? [{ channel: 'browser', to: user.get()?.user ?? '' } as const] : []),
   ...services.map(({ name }) => ({ channel: 'service', service: name, to: '' }) as const),
+  ...(page ? [{ channel: 'page', to: '' } as const] : []),
 ];
 
 const keyOf = ({ channel, service }: Recipient) => (service ? `${channel} ${service}` : channel);
@@ -38,7 +39,7 @@ export function Recipients({ value, channels, onChange }: Props) {
             options={offered.map((one) => [keyOf(one), one.service ?? t(`notice.${one.channel}`)])}
             onChange={(key) => put(at, offered.find((one) => keyOf(one) === key) ?? recipient)}
           />
-          {needsAddress(recipient) && (
+          {recipient.channel !== 'page' && needsAddress(recipient) && (
             <label className="field">
               {t(`notice.${recipient.channel}.to`)}
               <input

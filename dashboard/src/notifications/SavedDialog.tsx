@@ -11,7 +11,8 @@ import { useWords } from '../settings';
 import { Dialog } from '../ui/Dialog';
 import { Icon } from '../ui/Icon';
 import { ErrorText, NodeWords, messageOf } from '../ui/messages';
-import { labelOf, recipientInWords } from './settings';
+import { labelOf } from './settings';
+import { recipientInWords } from './words';
 
 /** The node waits 20 seconds for a server, and a report must be made first. */
 const TEST_TIMEOUT_MS = 60_000;
@@ -31,6 +32,8 @@ export interface SavedKind<T> {
   create: (channels: Channels) => T | null;
   describe: (settings: T) => string;
   Form: (props: FormProps<T>) => ReactNode;
+  /** Says what the settings select: in the form, and beside the result of a test. */
+  Effect?: (props: { value: T }) => ReactNode;
 }
 
 interface Props<T> {
@@ -157,6 +160,7 @@ function Item<T extends { name: string }>({ kind, saved, onEdit, onRemoved }: It
       <div role="status">
         {results === 'sending' ? t('notice.sending') : <Results all={results ?? saved.failures} />}
       </div>
+      {results && kind.Effect && <kind.Effect value={saved.settings} />}
       <ErrorText text={error} />
     </li>
   );
@@ -215,6 +219,7 @@ function Editor<T extends { name: string }>(props: EditorProps<T>) {
       </label>
       <kind.Form value={value} channels={channels} onChange={onChange} />
       <footer>
+        {kind.Effect && <kind.Effect value={value} />}
         {problem !== null && (
           <p className="error" role="alert">
             {label ? t('notice.wrong', { field: t(label) }) : t('notice.notSaved')}

@@ -1,10 +1,13 @@
 // The settings of rules and of reports by mail, as the forms edit them.
 
 import type { AlertRule, Recipient, ReportSchedule } from '../api/types';
-import type { Format } from '../i18n/format';
-import type { Key, Translate } from '../i18n/text';
+import type { Key } from '../i18n/text';
 import type { Words } from '../i18n/words';
 import type { ReportRequest } from '../reports/request';
+
+type OptionalMember = 'reasons' | 'except_reasons' | 'severities' | 'hours';
+/** The node leaves out these members if they set no condition. */
+export type Rule = Omit<AlertRule, OptionalMember> & Partial<Pick<AlertRule, OptionalMember>>;
 
 const common = ({ language, units, zone }: Words) => ({
   name: '',
@@ -16,7 +19,7 @@ const common = ({ language, units, zone }: Words) => ({
   time_zone: zone,
 });
 
-export const newRule = (words: Words, first: Recipient): AlertRule => ({
+export const newRule = (words: Words, first: Recipient): Rule => ({
   ...common(words),
   enabled: true,
   types: [],
@@ -40,20 +43,14 @@ export const newSchedule = (words: Words, shown: ReportRequest): ReportSchedule 
   recipients: [],
 });
 
-export const recipientInWords = ({ channel, service, to }: Recipient, t: Translate): string =>
-  [channel === 'browser' ? t('notice.browser') : service, to].filter(Boolean).join(': ');
-
-export function ruleInWords(rule: AlertRule, t: Translate, format: Format): string {
-  if (!rule.enabled) return t('notice.isOff');
-  const names = rule.recipients.map((one) => recipientInWords(one, t)).join(', ');
-  return t('notice.summary', { names, duration: format.duration(1000 * rule.interval_s) });
-}
-
 const FIELDS: Record<string, Key> = {
   name: 'rule.name',
   regions: 'rule.regions',
   recipients: 'notice.recipients',
   interval_s: 'notice.interval',
+  reasons: 'notice.reasons',
+  except_reasons: 'notice.except_reasons',
+  hours: 'notice.hours',
   quiet: 'notice.quiet',
   escalation: 'notice.escalation',
   time_zone: 'settings.zone',
