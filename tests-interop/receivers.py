@@ -8,6 +8,7 @@ import http.server
 import json
 import pathlib
 import ssl
+import subprocess
 import threading
 import time
 import urllib.error
@@ -22,6 +23,24 @@ from conftest import Broker, free_port, make_certificates
 
 PASSWORD = "the password of the mail server"
 WAIT_TIMEOUT_S = 120
+
+# Reads a message of Web Push as a browser does (RFC 8291).
+DECRYPT = """
+const crypto = require('node:crypto');
+const [key, body] = process.argv.slice(1).map((hex) => Buffer.from(hex, 'hex'));
+const own = crypto.createECDH('prime256v1');
+own.setPrivateKey(key);
+const derive = (input, salt, info, bytes) =>
+  Buffer.from(crypto.hkdfSync('sha256', input, salt, info, bytes));
+if (body) {
+  const [salt, sender] = [body.subarray(0, 16), body.subarray(21, 86)];
+  const info = Buffer.concat([Buffer.from('WebPush: info\\0'), own.getPublicKey(), sender]);
+  const input = derive(own.computeSecret(sender), Buffer.alloc(16), info, 32);
+  const part = (name, bytes) => derive(input, salt, `Content-Encoding: ${name}\\0`, bytes);
+  const cipher = crypto.createDecipheriv('aes-128-gcm', part('aes128gcm', 16), part('nonce', 12));
+  process.stdout.write(cipher.update(body.subarray(86, -17)));
+} else process.stdout.write(own.getPublicKey('base64url'));
+"""
 
 T = TypeVar("T")
 
@@ -133,6 +152,18 @@ def text_of(mail: EmailMessage, kind: str = "plain") -> str:
     body = mail.get_body((kind,))
     assert body
     return str(body.get_content())
+
+
+def as_browser(*body: bytes) -> str:
+    """Decrypts a pushed message. Without one, returns the public key of the browser."""
+    command = ["node", "-e", DECRYPT, "17" * 32, *(part.hex() for part in body)]
+    return subprocess.check_output(command, encoding="utf-8")
+
+
+def browser_at(endpoint: str) -> dict[str, object]:
+    """A subscription whose messages `as_browser` reads."""
+    keys = {"p256dh": as_browser(), "auth": base64.urlsafe_b64encode(bytes(16)).decode()[:22]}
+    return {"endpoint": endpoint, "keys": keys}
 
 
 class Post(NamedTuple):

@@ -1,6 +1,5 @@
 """Rules for alerts, with a real SMTP server and an HTTP receiver."""
 
-import base64
 import datetime
 import json
 import os
@@ -18,6 +17,8 @@ from playwright.sync_api import Page, expect
 from receivers import (
     MailServer,
     WebServer,
+    as_browser,
+    browser_at,
     call,
     change,
     cluster,
@@ -28,24 +29,6 @@ from receivers import (
     until,
     web_server,
 )
-
-# Reads a message of Web Push as a browser does (RFC 8291).
-DECRYPT = """
-const crypto = require('node:crypto');
-const [key, body] = process.argv.slice(1).map((hex) => Buffer.from(hex, 'hex'));
-const own = crypto.createECDH('prime256v1');
-own.setPrivateKey(key);
-const derive = (input, salt, info, bytes) =>
-  Buffer.from(crypto.hkdfSync('sha256', input, salt, info, bytes));
-if (body) {
-  const [salt, sender] = [body.subarray(0, 16), body.subarray(21, 86)];
-  const info = Buffer.concat([Buffer.from('WebPush: info\\0'), own.getPublicKey(), sender]);
-  const input = derive(own.computeSecret(sender), Buffer.alloc(16), info, 32);
-  const part = (name, bytes) => derive(input, salt, `Content-Encoding: ${name}\\0`, bytes);
-  const cipher = crypto.createDecipheriv('aes-128-gcm', part('aes128gcm', 16), part('nonce', 12));
-  process.stdout.write(cipher.update(body.subarray(86, -17)));
-} else process.stdout.write(own.getPublicKey('base64url'));
-"""
 
 
 @pytest.fixture(scope="module")
@@ -106,7 +89,7 @@ def report(node: Broker, device: str, region: str = "hel", user: str = "", **fix
 
 
 def ring(node: Broker, device: str, region: str = "hel", user: str = "") -> None:
-    report(node, device, region, user, alarm="sos")
+    report(node, device, region, user, alarm="door")
 
 
 def alerts(node: Broker, query: str, user: str = "") -> list[dict[str, Any]]:
@@ -120,12 +103,7 @@ def circle(name: str, lat: float, **properties: object) -> dict[str, object]:
 
 def test_an_alert_reaches_each_channel_in_the_language_of_its_recipient(
         node: Broker, smtp: MailServer, web: WebServer) -> None:
-    def as_browser(*body: bytes) -> str:
-        command = ["node", "-e", DECRYPT, "17" * 32, *(part.hex() for part in body)]
-        return subprocess.check_output(command, encoding="utf-8")
-
-    keys = {"p256dh": as_browser(), "auth": base64.urlsafe_b64encode(bytes(16)).decode()[:22]}
-    subscription = {"endpoint": f"http://{web.host}/browser", "keys": keys}
+    subscription = browser_at(f"http://{web.host}/browser")
     browser = change(node, "POST", "push/subscriptions",
                      {"subscription": subscription, "only_rules": True, "language": "fr"})
     put_rule(node, "all", language="de", time_zone="Asia/Tokyo", recipients=[
@@ -135,7 +113,7 @@ def test_an_alert_reaches_each_channel_in_the_language_of_its_recipient(
     ring(node, "other")
     ring(node, name)
 
-    sentence = f"{name} hat Alarm ausgelöst: sos"
+    sentence = f"{name} hat Alarm ausgelöst: door"
     (mail,) = until(lambda: smtp.to("all@example.com"))
     (alert,) = until(lambda: alerts(node, f"type=alarm&device={urllib.parse.quote(name)}"))
     tokyo = datetime.datetime.fromtimestamp(alert["ts"] // 1000 + 9 * 3600, datetime.UTC)
@@ -148,7 +126,7 @@ def test_an_alert_reaches_each_channel_in_the_language_of_its_recipient(
     assert urllib.parse.parse_qs(sms.body.decode()) == {"To": ["+358 40"], "Body": [sentence]}
     assert sms.headers["authorization"] == "Bearer hunter2"
     title = json.loads(as_browser(pushed.body))["title"]
-    assert title == f"{name} a déclenché une alarme\xa0: sos"
+    assert title == f"{name} a déclenché une alarme\xa0: door"
     until(lambda: node.metric('meridian_notifications_total{channel="service",result="sent"}') == 2)
     change(node, "DELETE", f"push/subscriptions/{browser['id']}")
 
@@ -160,7 +138,7 @@ def test_a_rule_selects_by_group_and_uses_the_name_of_the_vehicle(
     ring(node, "3519")
     ring(node, "3520")
     (mail,) = until(lambda: smtp.to("north@example.com"))
-    assert mail["Subject"] == "Courier 1 raised an alarm: sos"
+    assert mail["Subject"] == "Courier 1 raised an alarm: door"
 
 
 def test_200_alerts_of_quiet_hours_are_one_mail_and_are_acknowledged_with_one_request(
@@ -180,8 +158,8 @@ def test_200_alerts_of_quiet_hours_are_one_mail_and_are_acknowledged_with_one_re
     assert not smtp.to("many@example.com")
     put_rule(node, "many", recipients=by_mail("many@example.com"))
     (mail,) = until(lambda: smtp.to("many@example.com"))
-    assert mail["Subject"] == "The rule “many” reports 200 alerts."
-    assert text_of(mail).count("raised an alarm") == 50 and "150 earlier" in text_of(mail)
+    assert mail["Subject"].startswith("The rule “many” reports 200 alerts. many-")
+    assert text_of(mail).count("raised an alarm") == 200
 
     def open_ids() -> list[str]:
         found = alerts(node, "type=alarm&acknowledged=false")
@@ -209,7 +187,7 @@ def test_only_an_alert_that_stays_open_escalates(node: Broker, smtp: MailServer)
     assert not smtp.to("chief@example.com")
     escalate_after(1)
     (mail,) = until(lambda: smtp.to("chief@example.com"))
-    assert mail["Subject"] == "Not acknowledged: late-2 raised an alarm: sos"
+    assert mail["Subject"] == "Not acknowledged: late-2 raised an alarm: door"
 
 
 def test_a_failure_is_a_problem_without_secrets_until_the_rule_is_corrected(
@@ -237,6 +215,9 @@ def test_a_failure_is_a_problem_without_secrets_until_the_rule_is_corrected(
     ({"recipients": by_mail("a@example.com\r\nBcc: b@example.com")}, "/recipients/0"),
     ({"recipients": [{"channel": "service", "service": "sms"}]}, "/recipients/0"),
     ({"recipients": [{"channel": "service", "service": "fax"}]}, "/recipients/0"),
+    ({"recipients": [{"channel": "page", "to": "desk"}]}, "/recipients/0"),
+    ({"reasons": ["sos,door"]}, "/reasons/0"),
+    ({"hours": {"from": "17:00", "to": "08:00", "days": [0]}}, "/hours/days"),
     ({"time_zone": "Helsinki"}, "/time_zone"),
     ({"quiet": {"from": "25:00", "to": "06:00"}}, "/quiet/from"),
     ({"escalation": {"after_s": 0, "recipients": []}}, "/escalation/after_s"),
@@ -273,7 +254,7 @@ def test_a_dispatcher_of_a_region_has_rules_only_for_it(tmp_path: pathlib.Path) 
         ring(node, "far", "oulu", "admin")
         ring(node, "near", "hel", "admin")
         (mail,) = until(lambda: smtp.to("local@example.com"))
-        assert mail["Subject"] == "near raised an alarm: sos"
+        assert mail["Subject"] == "near raised an alarm: door"
         (far,) = until(lambda: alerts(node, "type=alarm&device=far", "admin"))
         ids = {"event_ids": [far["event_id"]]}
         assert change(node, "POST", "alerts/acknowledged", ids, "local")["data"] == []
@@ -321,14 +302,18 @@ def test_the_page_makes_a_rule_and_a_place(
     form.get_by_label("Name", exact=True).fill("Arrivals")
     form.get_by_label("Only these kinds").select_option("geofenceEnter")
     form.get_by_label("Only these vehicles").fill("bus-*, tram-*")
+    expect(form).to_contain_text("The rule matches 0 vehicles.")
     form.get_by_label("Mail address").fill("page@example.com")
     form.get_by_label("Tell others").check()
     form.get_by_label("Channel").last.select_option(label="sms")
     form.get_by_label("Number or address").fill("+1")
     page.screenshot(path=tmp_path / "rule.png")
     form.get_by_label("Tell others").uncheck()
+    form.get_by_role("button", name="Add a recipient").click()
+    form.get_by_label("Channel").last.select_option(label="Dashboard")
     form.get_by_role("button", name="Save").click()
     item = page.get_by_role("listitem", name="Arrivals")
+    expect(item).to_contain_text("Only these vehicles: bus-*, tram-*")
     item.get_by_role("button", name="Send a test").click()
     expect(item).to_contain_text("The message to page@example.com was sent.")
     page.screenshot(path=tmp_path / "rules.png")
@@ -343,7 +328,9 @@ def test_the_page_makes_a_rule_and_a_place(
     assert mail["Subject"] == "bus-2 entered Gate"
     assert alerts(node, "fence=town") and not alerts(node, "fence=town&acknowledged=false")
 
-    page.get_by_role("button", name="Rules").click()
+    page.get_by_role("button", name="Messages").click()
+    expect(form).to_contain_text("bus-2 entered Gate")
+    form.get_by_role("button", name="Edit the rules").click()
     item.get_by_role("button", name="Remove").click()
     item.get_by_role("button", name="Yes, remove it").click()
     expect(item).to_have_count(0)

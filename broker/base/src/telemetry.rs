@@ -96,7 +96,7 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_passwords_remembered", MetricKind::Gauge, "Users whose password this node recognises without hashing it."),
     ("meridian_positions_total", MetricKind::Counter, "Fixes, by result."),
     ("meridian_not_ready", MetricKind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby, refused, one_way or no_leader."),
-    ("meridian_notifications_total", MetricKind::Counter, "Messages of rules and reports, by channel (mail, browser, service or report) and result: sent, failed (it is tried again), or expired after a day of failures."),
+    ("meridian_notifications_total", MetricKind::Counter, "Messages of rules and reports, by channel (page, mail, browser, service or report) and result: sent, failed (it is tried again), or expired after a day of failures."),
     ("meridian_problems", MetricKind::Gauge, "Lasting problems of this node that do not make it unready, by code; missing for a code that has not occurred. `meridian cluster status` has the reason and the next step of each."),
     ("meridian_push_messages_total", MetricKind::Counter, "Notifications for browsers, by result: sent, gone (the browser has unsubscribed), refused by the push service, expired after an hour, or dropped because too many were waiting."),
     (PUBLISH_COMMIT, MetricKind::Histogram, "Time from the arrival of a publication at its shard until it is committed; one sample for each log entry, for its oldest publication."),

@@ -55,7 +55,7 @@ export function RuleMessages({ onRules, onClose }: { onRules: () => void; onClos
           <li key={`${rule} ${ts} ${subject}`} data-critical={critical}>
             <small>
               {critical && <strong>{t('level.critical')} · </strong>}
-              {name} · {format.dateTime(ts)}
+              {name} · {format.dateAndTime(ts)}
             </small>
             <details>
               <summary>{subject}</summary>

@@ -43,7 +43,7 @@ export function RulePreview({ value }: { value: Rule }) {
       <strong>{t('notice.preview.vehicles', { count: vehicles })}</strong>{' '}
       {since === null
         ? t('notice.preview.week', { count })
-        : t('notice.preview.since', { count, time: format.dateTime(since) })}
+        : t('notice.preview.since', { count, time: format.dateAndTime(since) })}
     </p>
   );
 }

@@ -1,7 +1,7 @@
 //! The alerts of a rule that its recipients have not got yet, and the decision when to send them.
 //!
-//! `pending alerts ─► **backlog** ─► queues ─► messages`. Pure code. A rule has a second backlog for
-//! its critical alerts, so that they share no pause and no limit with the others.
+//! `pending alerts ─► **backlog** ─► queues ─► messages`. Pure code. A rule has a second backlog
+//! for its critical alerts, so that they share no pause and no limit with the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

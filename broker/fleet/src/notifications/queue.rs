@@ -1,8 +1,8 @@
 //! The alerts that wait for a group of recipients, each of which gets them at its own pace.
 //!
 //! `backlog ─► **queue** ─► messages`. Pure code. The progress of a recipient is a number of
-//! alerts, and always lies between two lines. A long queue has one line for the alerts with the same
-//! subject, so that a flood displaces no other alert.
+//! alerts, and always lies between two lines. A long queue has one line for the alerts with the
+//! same subject, so that a flood displaces no other alert.
 
 use serde::{Deserialize, Serialize};
 

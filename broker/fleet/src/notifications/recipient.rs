@@ -87,7 +87,7 @@ enum RecipientMistake {
     NeedlessService,
     #[error("needs an address for this service")]
     NoAddress,
-    #[error("may have no address with the channel `page`: all who see the rule read its messages")]
+    #[error("may have no address with the channel `page`: remove `to`")]
     NeedlessAddress,
     #[error("is in the list twice")]
     Repeated,
