@@ -86,6 +86,7 @@ NEUTRAL: dict[str, list[Request]] = {
     "getAlertSeverities": ["alert-severities"],
     "getConfig": ["config"],
     "getNotificationChannels": ["notification-channels"],
+    "listRuleMessages": ["rule-messages", "rule-messages?rule=$id"],
     "getPushKey": ["push"],
     "listBrowsers": ["push/subscriptions"],
     "listRegions": ["regions"],
@@ -142,6 +143,8 @@ def writes() -> dict[str, list[Request]]:
     viewer = {"password_hash": HASH, "role": "viewer"}
     return {
         "testAlertRule": by_id("alert-rules/{}/test"),
+        "previewAlertRule": [("rule-preview", {"devices": ["$only"]}),
+                             ("rule-preview", {"regions": ["$region"]})],
         "testReportSchedule": by_id("report-schedules/{}/test"),
         "reopenAlert": ["alerts/$alert/acknowledged"],
         "acknowledgeAlert": ["alerts/$alert/acknowledged"],

@@ -74,6 +74,7 @@ pub(crate) fn guarded() -> Routes {
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "alerts": acknowledgements::add_many, notifications::channels;
         "alerts": rules::list, rules::put, rules::remove, rules::test;
+        "alerts": rules::preview, rules::messages;
         "reports": reports::get, report_schedules::list, report_schedules::put,
             report_schedules::remove, report_schedules::test;
         "graphql": graphql::open, graphql::answer;

@@ -95,6 +95,8 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("put",    "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.put", ALL),
     ("delete", "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.remove", ALL),
     ("post",   "/api/v1/alert-rules/{id}/test", DISPATCHER, "alert_rule.test", ALL),
+    ("post",   "/api/v1/rule-preview", DISPATCHER, "", ALL),
+    ("get",    "/api/v1/rule-messages", DISPATCHER, "", ALL),
     ("get",    "/api/v1/reports/{kind}", VIEWER, "", ALL),
     ("get",    "/api/v1/report-schedules", DISPATCHER, "", ALL),
     ("put",    "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.put", ALL),

@@ -11,7 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use meridian_base::clock::wall_ms;
 use meridian_core::shards::Shard;
-use meridian_fleet::{commands, critical_alerts, jobs, links, vehicles};
+use meridian_fleet::{commands, critical_alerts, jobs, links, notifications, vehicles};
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::DeviceView;
 use meridian_node::node::Node;
@@ -261,6 +261,7 @@ async fn erase_in_meta_group(node: &Node, forgotten: &Forgotten) -> Result<bool,
     jobs::roster::erase(node, &forgotten.keys).await?;
     commands::erase(node, &forgotten.keys).await?;
     critical_alerts::erase(node, &forgotten.keys).await?;
+    notifications::erase(node, &forgotten.keys).await?;
     Ok(vehicles::store::erase(node, &forgotten.keys).await?)
 }
 
@@ -310,6 +311,7 @@ async fn forget_all(api: &Api, forgotten: &Forgotten) -> Result<Json<DeletedDevi
     }
     // Sinks and the search for critical alerts may have read the events before these were erased.
     critical_alerts::erase(&api.node, &forgotten.keys).await?;
+    notifications::erase(&api.node, &forgotten.keys).await?;
     let erased_letters = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
     erased_letters.map_err(|missed| {
         HttpProblem::unavailable(format!(

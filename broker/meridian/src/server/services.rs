@@ -41,8 +41,8 @@ pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
         .clone()
         .map(Channels::new)
         .map(Arc::new);
+    notifications::start(node, channels.clone().unwrap_or_default());
     if let Some(channels) = &channels {
-        notifications::start(node, Arc::clone(channels));
         reports::start(node, Arc::clone(channels));
     }
     let arrival_searches = links::start(node);
