@@ -221,6 +221,8 @@ def call_for_operators(api):
 
 def call_for_notifications(api):
     recipients = [{"channel": "mail", "to": "desk@example.com"}]
+    api("previewAlertRule", body={"types": ["alarm"]})
+    api("putAlertSeverities", body={"choices": [{"type": "alarm", "severity": "critical"}]})
     api("putAlertRule", "a", body={
         "name": "A", "types": ["alarm"], "recipients": recipients,
         "quiet": {"from": "22:00", "to": "06:00"},

@@ -3,6 +3,8 @@
 import type { Alert } from '../api/types';
 import type { Words } from '../i18n/words';
 import { link } from '../link';
+import { withDetails } from '../notifications/critical';
+import { isCritical } from './severity';
 import { sentence } from './words';
 
 /** More alerts than this at once become one notification. */
@@ -14,8 +16,8 @@ export interface Notice {
   hash: string;
 }
 
-export const noticeOf = (alert: Alert, { t, format }: Words): Notice => ({
-  title: sentence(alert, t, format),
+export const noticeOf = (alert: Alert, words: Words): Notice => ({
+  title: withDetails(sentence(alert, words.t, words.format), alert, words),
   tag: alert.event_id,
   hash: link('alerts', alert.event_id),
 });
@@ -26,11 +28,13 @@ export const noticeOfMany = (count: number, { t }: Words): Notice => ({
   hash: link('alerts'),
 });
 
-/** The notices for new alerts: each one, or their number. */
-export const noticesOf = (alerts: Alert[], words: Words): Notice[] =>
-  alerts.length > EACH_MAX
-    ? [noticeOfMany(alerts.length, words)]
-    : alerts.map((alert) => noticeOf(alert, words));
+/** The notices for new alerts: each one, or their number. A critical one always has its own. */
+export function noticesOf(alerts: Alert[], words: Words): Notice[] {
+  const critical = alerts.filter(isCritical);
+  const others = alerts.length - critical.length;
+  const each = (some: Alert[]) => some.map((alert) => noticeOf(alert, words));
+  return others > EACH_MAX ? [noticeOfMany(others, words), ...each(critical)] : each(alerts);
+}
 
 const canNotify = () => 'Notification' in globalThis && isSecureContext;
 

@@ -205,8 +205,9 @@ mod tests {
         for (method, path, role, action, _) in TABLE {
             let is_redirect = path.starts_with("/api/v1/session/");
             let is_session = *path == "/api/v1/session" || is_redirect;
+            let only_reads = *method == "get" || path.ends_with("preview");
             // A mutation of GraphQL has the name of the same change by a route of its own.
-            let has_none = *method == "get" || is_session || *path == "/api/v1/graphql";
+            let has_none = only_reads || is_session || *path == "/api/v1/graphql";
             assert_eq!(action.is_empty(), has_none, "{method} {path}");
             let signs_in = is_redirect || (is_session && *method == "post");
             assert_eq!(role.is_none(), signs_in, "{path}");
