@@ -20,7 +20,6 @@ import { MapPane } from './map/MapPane';
 import type { MapController } from './map/controller';
 import { Navigation } from './Navigation';
 import { OperationsPage } from './operations/OperationsPage';
-import { startSampling } from './operations/data';
 import { ReportsPage } from './reports/ReportsPage';
 import { SignInDialog } from './SignInDialog';
 import { type PageName, hasMap, useRoute } from './route';
@@ -104,7 +103,6 @@ function useSession() {
   const [reach, setReach] = useState<Reach>('answers');
   useEffect(() => {
     const stopWatching = watchNode(nodes, setReach);
-    const stopSampling = startSampling();
     // The user has signed in, here or in another tab.
     const stopFollowing = token.subscribe(session.refreshAll);
     const onVisibility = () => session.setVisible(!document.hidden);
@@ -113,7 +111,6 @@ function useSession() {
     session.start(location, () => credentials.get());
     return () => {
       stopWatching();
-      stopSampling();
       stopFollowing();
       document.removeEventListener('visibilitychange', onVisibility);
       session.end();

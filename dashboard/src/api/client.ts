@@ -126,3 +126,8 @@ export async function list<T>(
 
 /** A name in a path, such as a device. */
 export const segment = (name: string | number) => encodeURIComponent(String(name));
+
+/** The text of an answer at `path` below /api/v1, in pieces as they arrive. */
+export async function stream(path: string, options: Options): Promise<ReadableStream<string>> {
+  return (await send(`/api/v1/${path}`, options)).body!.pipeThrough(new TextDecoderStream());
+}
