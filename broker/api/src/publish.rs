@@ -14,19 +14,20 @@ use meridian_base::runtime;
 use meridian_core::broker::{Broker, count_refused};
 use meridian_core::decision::PublicationRefusal;
 use meridian_core::router::{Owner, RoutedMessage};
-use meridian_core::tenants::{self, ClientTenant};
+use meridian_core::tenants::ClientTenant;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
+use meridian_queries::topics;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
 use crate::devices::without_internals;
 use crate::http::request;
-use crate::{Api, ApiState};
 
 /// Room for the JSON around a payload, bytes: more than the longest topic needs.
 const FRAME_BYTES_MAX: usize = 512 << 10;
@@ -69,28 +70,12 @@ pub(super) async fn publish(
     if !api.node.broker.access.open().may_publish(&message.topic) {
         return Err(HttpProblem::forbidden("only the broker publishes to this topic").at("/topic"));
     }
-    if !is_allowed(&api, &caller, &message.topic) {
+    if !topics::is_covered(&api.node, caller.scope(), &message.topic) {
         return Err(HttpProblem::forbidden("the topic is not in one of your regions").at("/topic"));
     }
     let object = AuditedObject(message.topic.as_str().to_owned());
     let published = publish_for(&api.node.broker, &caller, message).await;
     published.map(|()| (Extension(object), StatusCode::NO_CONTENT))
-}
-
-/// Whether `topic` is in the caller's regions. A user with all regions of its tenant has all topics
-/// of that tenant.
-fn is_allowed(api: &Api, caller: &Caller, topic: &TopicName) -> bool {
-    let roots = &api.node.cluster.regions.sharding.roots;
-    let is_in_regions = is_in_regions(topic.as_str(), roots, caller);
-    let Some(tenant) = caller.scope().tenant() else {
-        return is_in_regions;
-    };
-    tenants::has_topic(&api.node.broker.tracking, tenant, topic)
-        && (is_in_regions
-            || tenant
-                .regions
-                .iter()
-                .all(|one| caller.scope().has_region(one)))
 }
 
 /// Publishes a message. That of a tenant counts for its limits and its bill, as those of its
@@ -146,16 +131,6 @@ async fn take_limits(
     // If this message uses up the rate, the next one is refused.
     let _ready = of_caller.take_rate();
     Ok(())
-}
-
-/// Whether the caller may publish to a topic: a caller that is limited to regions only to topics
-/// whose second level is one of them.
-fn is_in_regions(topic: &str, roots: &[String], caller: &Caller) -> bool {
-    let mut levels = topic.split('/');
-    let (root, region) = (levels.next(), levels.next());
-    caller.scope().regions().names().is_none()
-        || roots.iter().any(|known| Some(known.as_str()) == root)
-            && region.is_some_and(|region| caller.scope().has_region(region))
 }
 
 fn message(publish: PublishBody, packet_max: usize) -> Result<RoutedMessage, HttpProblem> {

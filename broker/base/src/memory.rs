@@ -83,7 +83,8 @@ impl Memory {
 
 /// Memory that the kernel cannot reclaim from the process, bytes: without pages that are only
 /// mapped from files.
-fn taken() -> Option<u64> {
+#[must_use]
+pub fn taken() -> Option<u64> {
     kilobytes(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
 }
 

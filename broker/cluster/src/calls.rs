@@ -32,8 +32,8 @@ use super::node_status::{NodeStatus, WaitReport};
 use super::reads::answer_position;
 use super::replica_release::answer_release;
 use super::requests::{
-    ChangeCall, ClientsCall, FingerprintsCall, MembershipCall, ReportCall, STARTING, StandingCall,
-    StatusCall, final_refusal, refusal, refuse,
+    ActivityCall, ChangeCall, ClientsCall, FingerprintsCall, MembershipCall, ReportCall, STARTING,
+    SlowClientsCall, StandingCall, StatusCall, SubscriptionsCall, final_refusal, refusal, refuse,
 };
 use super::role_change::check_light_nodes;
 use super::status::own_report;
@@ -122,6 +122,7 @@ impl Handler for Calls {
 async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<reply::Body> {
     use request::Body;
     let (groups, tracking, clients) = (&node.groups, &node.tracking, &node.clients);
+    let sessions = &node.sessions;
     Some(match request {
         Body::Append(append) => append_entry(groups, from, append).await,
         Body::Ask(ask) => v1::Ask::write_result(groups.shards.answer(ask).await.map_err(refusal)),
@@ -153,6 +154,9 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         Body::TraceClients(asked) => {
             v1::TraceClients::write_result(clients.trace_clients(asked).map_err(refusal))
         }
+        Body::SlowClients(ask) => SlowClientsCall::write_reply(sessions.slow_clients(&ask)),
+        Body::Subscriptions(ask) => SubscriptionsCall::write_reply(sessions.subscribed(ask).await),
+        Body::Activity(_) => ActivityCall::write_reply(node.activity.report()),
         Body::Audit(limit) => AuditCall::write_reply(audit_entries(node, None, limit)),
         Body::TenantAudit(asked) => {
             v1::TenantAudit::write_reply(audit_entries(node, Some(&asked.tenant), asked.limit))

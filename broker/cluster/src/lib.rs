@@ -8,6 +8,7 @@
 #![allow(missing_docs)]
 
 mod accepted;
+mod activity;
 mod admission;
 mod balance;
 mod balanced;
@@ -60,6 +61,7 @@ mod requests;
 mod role_change;
 mod sealing;
 mod seeds;
+mod session_search;
 mod settings;
 mod shard_reports;
 mod silence;
@@ -77,6 +79,7 @@ mod vitals;
 mod witness;
 
 pub use accepted::accept_node;
+pub use activity::{ACTIVITY_INTERVAL, ACTIVITY_SAMPLES_MAX, ActivityMeter};
 pub use balance::{ClusterLoad, cluster_load, run as run_balance};
 pub use bootstrap::{FirstStart, JoiningNode, bootstrap_or_join, founding_marker, role_on_disk};
 pub use calls::Calls;
@@ -113,9 +116,12 @@ pub use removal::run as run_removal;
 pub use replaced::{Replaced, move_data_aside};
 pub use replacement::Replacement;
 pub use reports::run as run_vitals;
-pub use requests::{ClientsCall, ReportCall, StatusCall};
+pub use requests::{
+    ActivityCall, ClientsCall, ReportCall, SlowClientsCall, StatusCall, SubscriptionsCall,
+};
 pub use role_change::{RoleRefusal, change_copies, check_role};
 pub use seeds::run as run_seeds;
+pub use session_search::{is_session_of, session_has_text, subscriptions_in_page};
 pub use settings::adopt_settings;
 pub use sink_topics::adopt_sink_topics;
 pub use standby::{NotPromoted, Restart, promotion_marker, run as run_standby};

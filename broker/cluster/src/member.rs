@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use meridian_auth::VerifiedPasswords;
 use meridian_auth::certificates::Certificates;
+use meridian_auth::{ClusterAccounts, VerifiedPasswords};
 use meridian_base::audit::AuditLog;
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::problems::Problems;
@@ -26,6 +26,7 @@ use meridian_raft::{FlushTimes, Group, Space};
 use meridian_shard::log;
 use parking_lot::Mutex;
 
+use super::activity::ActivityMeter;
 use super::clients::LocalClients;
 use super::copies::Copies;
 use super::dead_letters::DeadLetterEraser;
@@ -42,6 +43,7 @@ use super::readiness::Readiness;
 use super::region_questions;
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
+use super::session_search::SessionSearch;
 use super::shard_reports::ShardReporter;
 use super::standby::Standby;
 use super::takeover::TakeoverVoter;
@@ -59,6 +61,7 @@ pub struct MemberOptions<'a> {
     pub server_reference: bool,
     pub device_rates: DeviceRates,
     pub passwords: &'a Arc<VerifiedPasswords>,
+    pub accounts: &'a Arc<ClusterAccounts>,
 }
 
 /// See the module.
@@ -88,6 +91,8 @@ pub struct Member {
     pub lease: Arc<LeaseKeeper>,
     pub takeover: Arc<TakeoverVoter>,
     pub clients: LocalClients,
+    pub sessions: SessionSearch,
+    pub activity: Arc<ActivityMeter>,
     pub dead_letters: Arc<DeadLetterEraser>,
     pub passwords: Arc<PasswordExchange>,
     pub(super) load: LoadMeter,
@@ -157,6 +162,13 @@ impl Member {
                 registry: Arc::clone(&regions.replicas.registry),
                 traces: Arc::default(),
             },
+            sessions: SessionSearch {
+                id: groups.id,
+                registry: Arc::clone(&regions.replicas.registry),
+                dispatch: Arc::clone(&tracking.dispatch),
+                accounts: Arc::clone(options.accounts),
+            },
+            activity: Arc::new(ActivityMeter::new(&tracking)),
             dead_letters: Arc::new(DeadLetterEraser {
                 data_dir: options.data_dir.to_owned(),
                 tracking: Arc::clone(&tracking),

@@ -43,6 +43,23 @@ pub(super) struct WholeStatus {
 pub struct ClientsCall(pub v1::AskClients);
 impl_call!(ClientsCall, |call| AskClients(call.0) => Clients as json(NodeClients));
 
+/// Asks for the clients of a node that read too slowly.
+#[derive(Debug, Clone)]
+pub struct SlowClientsCall(pub v1::SearchSlowClients);
+impl_call!(SlowClientsCall, |call| SlowClients(call.0) => SlowClients(v1::NameList));
+
+/// Asks for the subscriptions that a node knows.
+#[derive(Debug, Clone)]
+pub struct SubscriptionsCall(pub v1::SearchSubscriptions);
+impl_call!(
+    SubscriptionsCall, |call| Subscriptions(call.0) => Subscriptions(v1::FoundSubscriptions)
+);
+
+/// Asks for the traffic of a node, and its use of processors and memory.
+#[derive(Debug, Clone, Copy)]
+pub struct ActivityCall;
+impl_call!(ActivityCall, |_| Activity(true) => Activity(v1::NodeActivity));
+
 /// Asks whether the calling node is a member. A final refusal means that it was removed.
 pub(super) struct MembershipCall;
 impl_call!(MembershipCall, |_| Membership(true) => Done(bool));

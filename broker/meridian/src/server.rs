@@ -26,6 +26,7 @@ use meridian_base::memory::{self, Memory};
 use meridian_base::reload::{self, Reloads};
 use meridian_base::startup::{StartError, Startup};
 use meridian_base::{descriptors, telemetry};
+use meridian_cluster::ActivityMeter;
 use meridian_config::Config;
 use meridian_core::spans;
 use meridian_gateways::listener::Listener;
@@ -111,12 +112,13 @@ impl Server {
         let problems = node.cluster.problems.clone();
         let (reloads, watcher) = reload::watch(sources, problems.clone(), hangup, stopped);
         let memory = Arc::clone(&node.broker.memory);
+        let activity = Arc::clone(&node.cluster.activity);
         let limits = shared_limits(&config.limits, files_max);
         node.spawn(limits.clone().report_shortages(problems.clone()));
         let shards = Arc::clone(&node.broker.shards);
         node.spawn(meridian_core::shards::run_overload_check(shards, problems));
         let server = Server {
-            upkeep: tokio::spawn(keep_up(metrics.clone(), memory)),
+            upkeep: tokio::spawn(keep_up(metrics.clone(), memory, activity)),
             listeners: start_for_clients(config, &keys, &limits, &node.broker)?,
             watcher,
             node,
@@ -267,12 +269,13 @@ async fn wait_for_data(data_dir: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Gathers the samples of histograms, and measures the memory, for ever.
-async fn keep_up(metrics: PrometheusHandle, memory: Arc<Memory>) {
+/// Gathers the samples of histograms, and measures the memory and the activity, for ever.
+async fn keep_up(metrics: PrometheusHandle, memory: Arc<Memory>, activity: Arc<ActivityMeter>) {
     let mut kept_up = Instant::now();
     loop {
         tokio::time::sleep(memory::POLL_INTERVAL).await;
         memory.measure();
+        activity.measure();
         if kept_up.elapsed() >= telemetry::UPKEEP_INTERVAL {
             kept_up = Instant::now();
             metrics.run_upkeep();

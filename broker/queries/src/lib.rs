@@ -27,6 +27,7 @@ pub mod last_position;
 pub mod live_events;
 pub mod located;
 pub mod questions;
+pub mod topics;
 pub mod trips;
 
 use std::sync::Arc;
@@ -50,4 +51,5 @@ pub fn answer_other_nodes(node: &Arc<Node>) {
     register::<v1::KeyPrefixesQuery>(node);
     register::<v1::NearestPositionsQuery>(node);
     register::<v1::PastVisitorsQuery>(node);
+    register::<v1::RetainedListQuery>(node);
 }

@@ -25,7 +25,8 @@ use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 use crate::operate::ANSWER_TIMEOUT;
-use crate::operate::consumer_lag::{self, ConsumerLag};
+use crate::operate::client_search::ClientQuery;
+use crate::operate::consumer_lag::ConsumerLag;
 use crate::operate::tenant_clients::SeenClients;
 use crate::{Api, ApiState};
 
@@ -48,6 +49,7 @@ pub struct ClientAnswer {
     /// Authenticated user that owns the session.
     #[schema(required)]
     pub user: Option<String>,
+    /// The topic filters that this node knows. `GET subscriptions` asks all nodes.
     pub subscriptions: Vec<String>,
     #[serde(flatten)]
     pub backlog: BacklogReport,
@@ -136,9 +138,12 @@ pub struct ClientLimitsAnswer {
     get, path = "/api/v1/clients", operation_id = "listClients",
     params(
         Paging<LIMIT_MAX>,
+        ("search" = Option<String>, Query,
+            description = "Only clients whose id or user contains this text, in any case"),
         ("slow" = Option<bool>, Query,
             description = "`true`: only clients of this node that read too slowly: messages have \
-            waited for them for a second, or were dropped on this connection"),
+            waited for them for a second, or were dropped on this connection. With `details`, \
+            those of all nodes"),
         ("lagging" = Option<bool>, Query,
             description = "`true`: only persistent sessions that are at least 5 s behind the event \
             log, whether their clients are connected to any node or offline"),
@@ -154,6 +159,8 @@ pub(crate) async fn list(
     parameters: Parameters,
 ) -> Result<Json<ClientPage>, HttpProblem> {
     let query = ClientQuery {
+        seen: SeenClients::new(&api.node, caller.scope()),
+        text: parameters.get("search").unwrap_or_default().to_lowercase(),
         limit: parameters.limit(LIMIT_MAX)?,
         after: parameters.get("cursor").unwrap_or_default(),
         is_slow: parameters.boolean("slow")?.unwrap_or(false),
@@ -165,23 +172,9 @@ pub(crate) async fn list(
     ))
 }
 
-/// The parameters of [`list`].
-struct ClientQuery<'a> {
-    limit: usize,
-    after: &'a str,
-    is_slow: bool,
-    is_lagging: bool,
-    has_details: bool,
-}
-
 /// One page of the clients that `scope` covers.
 async fn page_of_clients(node: &Node, scope: &Scope, query: &ClientQuery<'_>) -> ClientPage {
-    let seen = SeenClients::new(node, scope);
-    let mut ids = if query.is_lagging {
-        lagging_ids(node, seen, query.after, query.limit + 1, query.is_slow)
-    } else {
-        client_ids(node, seen, query.after, query.limit + 1, query.is_slow)
-    };
+    let mut ids = query.ids(node).await;
     let has_more = ids.len() > query.limit;
     ids.truncate(query.limit);
     let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(node, id)).collect();
@@ -189,7 +182,7 @@ async fn page_of_clients(node: &Node, scope: &Scope, query: &ClientQuery<'_>) ->
         let known = ask_nodes(node, scope, ids.clone(), Vec::new()).await;
         add_connections(&mut data, &known);
     }
-    if seen.tenant.is_some() {
+    if scope.tenant().is_some() {
         // A shard may have the name of a region of another tenant.
         for client in &mut data {
             client.home = None;
@@ -266,73 +259,6 @@ fn limits(node: &Node, id: &str, queued_messages: Option<u64>) -> ClientLimitsAn
         queued_messages,
         queued_bytes: home.settings().queue_bytes_max,
     }
-}
-
-/// The first `count` client ids behind `after`, in order.
-fn client_ids(
-    node: &Node,
-    seen: SeenClients<'_>,
-    after: &str,
-    count: usize,
-    is_slow: bool,
-) -> Vec<String> {
-    let mut sessions = node.broker.registry.all();
-    if is_slow {
-        sessions.retain(|session| reads_slowly(session));
-    }
-    sessions.retain(|session| {
-        let owner = session.owner.get().map_or("", |owner| owner);
-        *session.client_id > *after && seen.has(&session.client_id, owner)
-    });
-    if sessions.len() > count {
-        // Only the results need to be sorted.
-        sessions.select_nth_unstable_by(count, |a, b| a.client_id.cmp(&b.client_id));
-        sessions.truncate(count);
-    }
-    let ids = sessions.iter().map(|session| session.client_id.to_string());
-    let mut ids: BTreeSet<String> = ids.collect();
-    // This node has no handles for the clients of other nodes whose sessions end with their
-    // connections.
-    if !is_slow && !node.cluster.is_alone() {
-        for shard in node.shards.iter() {
-            #[expect(clippy::disallowed_methods, reason = "it reads only sessions")]
-            let Some(state) = shard.replica() else {
-                continue;
-            };
-            let stored = state.sessions().map(|session| &session.record);
-            let stored = stored.filter(|one| {
-                one.client_id.as_str() > after && seen.has(&one.client_id, &one.owner)
-            });
-            ids.extend(stored.take(count).map(|one| one.client_id.clone()));
-        }
-    }
-    ids.into_iter().take(count).collect()
-}
-
-/// The same as [`client_ids`], for the sessions that lag.
-fn lagging_ids(
-    node: &Node,
-    seen: SeenClients<'_>,
-    after: &str,
-    count: usize,
-    is_slow: bool,
-) -> Vec<String> {
-    let mut ids: BTreeSet<String> = BTreeSet::new();
-    consumer_lag::for_each(node, |session, lag| {
-        let (id, owner) = (&session.record.client_id, &session.record.owner);
-        if lag.is_lagging() && id.as_str() > after && seen.has(id, owner) {
-            ids.insert(id.clone());
-        }
-    });
-    if is_slow {
-        let registry = &node.broker.registry;
-        ids.retain(|id| registry.get(id).as_deref().is_some_and(reads_slowly));
-    }
-    ids.into_iter().take(count).collect()
-}
-
-fn reads_slowly(session: &SessionHandle) -> bool {
-    session.is_online() && session.backlog_snapshot().is_slow()
 }
 
 /// The state of a session in its home shard.

@@ -3,9 +3,12 @@
 // The comments on the members of an answer are part of /openapi.json, which omits the obvious ones.
 #![allow(missing_docs)]
 
+pub(crate) mod access_check;
+pub(crate) mod activity;
 pub mod answers;
 pub(crate) mod audit;
 pub(crate) mod backup;
+mod client_search;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 mod consumer_lag;
@@ -15,10 +18,13 @@ pub(crate) mod load;
 mod node_answer;
 pub(crate) mod problems;
 pub(crate) mod regions;
+pub(crate) mod retained;
 mod shard_sizes;
 mod shown_config;
 pub(crate) mod sinks;
+pub(crate) mod subscriptions;
 mod tenant_clients;
+mod topic_parameter;
 pub(crate) mod trace;
 pub(crate) mod unknown_node;
 

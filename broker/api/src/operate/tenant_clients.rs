@@ -2,7 +2,7 @@
 
 use meridian_auth::{Scope, Tenant};
 use meridian_base::client_trace::PastConnectionReport;
-use meridian_cluster::NodeClients;
+use meridian_cluster::{NodeClients, is_session_of};
 use meridian_node::node::Node;
 
 /// The clients of one caller.
@@ -20,15 +20,24 @@ impl<'a> SeenClients<'a> {
 
     /// Whether the caller sees the session with this id, which the user `owner` has.
     pub(super) fn has(self, id: &str, owner: &str) -> bool {
-        let Some(tenant) = self.tenant else {
-            return true;
-        };
-        // A session from before its user moved into the tenant has kept its id.
-        let has_plain_id = || self.node.broker.auth.cluster().tenant_of_id(id).is_none();
-        tenant.owns_id(id) || (self.has_user(owner) && has_plain_id())
+        let accounts = self.node.broker.auth.cluster();
+        (self.tenant).is_none_or(|tenant| is_session_of(accounts, tenant, id, owner))
     }
 
-    fn has_user(self, user: &str) -> bool {
+    /// The tenant of the caller, for a request to other nodes.
+    pub(super) fn tenant_name(self) -> Option<String> {
+        self.tenant.map(|tenant| tenant.name.to_string())
+    }
+
+    /// The name of the user that a request names. A tenant may leave out `@NAME`.
+    pub(super) fn whole_user(self, user: &str) -> String {
+        match self.tenant {
+            Some(tenant) if !self.has_user(user) => format!("{user}@{}", tenant.name),
+            _ => user.to_owned(),
+        }
+    }
+
+    pub(super) fn has_user(self, user: &str) -> bool {
         self.tenant.is_none_or(|tenant| {
             let of_user = self.node.broker.auth.cluster().tenant_of_user(user);
             of_user.is_some_and(|of_user| of_user.name == tenant.name)

@@ -3,6 +3,7 @@
 //! `judge, leader ─► **load** ─► the status of the node ─► balance, advice`.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -28,12 +29,15 @@ pub struct LoadCounts {
 pub struct LoadCounter {
     counts: Mutex<LoadCounts>,
     counts_regions: bool,
+    /// The fixes of earlier periods. It changes only under the lock of `counts`.
+    taken_fixes: AtomicU64,
 }
 
 impl LoadCounter {
     pub(super) fn new(shard: &str) -> Self {
         LoadCounter {
             counts: Mutex::default(),
+            taken_fixes: AtomicU64::new(0),
             // No region may have such a name.
             counts_regions: shard.starts_with("default-"),
         }
@@ -58,7 +62,15 @@ impl LoadCounter {
 
     /// Returns the work since the last call.
     pub fn take(&self) -> LoadCounts {
-        std::mem::take(&mut *self.counts.lock())
+        let mut counts = self.counts.lock();
+        self.taken_fixes.fetch_add(counts.fixes, Ordering::Relaxed);
+        std::mem::take(&mut *counts)
+    }
+
+    /// The fixes since the start of the node.
+    pub fn fixes_total(&self) -> u64 {
+        let counts = self.counts.lock();
+        counts.fixes + self.taken_fixes.load(Ordering::Relaxed)
     }
 }
 

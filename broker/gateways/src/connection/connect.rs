@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use meridian_auth::{Attempt, Credentials, LoginError};
+use meridian_auth::{Attempt, ClientIdentity, Credentials, LoginError, Tenant};
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::text;
@@ -124,20 +124,11 @@ async fn log_in(
     if context.peer.is_foreign_page && !identity.is_proved() {
         return Err(Refusal::Origin.with(ReasonCode::NotAuthorized));
     }
-    let (mut client_id, assigned) = match broker.auth.client_id(&connect.client_id, &identity) {
-        Ok(Some(bound)) => (bound, connect.client_id.is_empty()),
-        Ok(None) if connect.client_id.is_empty() => (broker.assign_client_id(), true),
-        Ok(None) => (connect.client_id.detach(), false),
-        Err(error) => return Err(Refusal::ClientId.because(&error)),
-    };
     let user = identity.user.as_deref();
     let of_user = user.and_then(|user| broker.auth.cluster().tenant_of_user(user));
-    if let Some(member) = of_user.as_deref().zip(user) {
-        client_id = tenant::session_id(broker, member, connect, &client_id).await?;
-    }
-    if !broker.may_connect(&client_id, identity.user.as_deref()) {
-        return Err(Refusal::ClientId.with(ReasonCode::NotAuthorized));
-    }
+    let (asked, clean_start) = (&connect.client_id, connect.clean_start);
+    let (client_id, assigned) =
+        choose_client_id(broker, &identity, of_user.as_deref(), asked, clean_start).await?;
     rates.join(&client_id, identity.user.as_deref(), broker);
     context.identify(&client_id, identity, broker);
     // Users may have changed while the password was verified. `renew_rights` handles later
@@ -157,6 +148,31 @@ async fn log_in(
         return Err(Refusal::Will.with(ReasonCode::NotAuthorized));
     }
     Ok((client_id, assigned))
+}
+
+/// Returns the client id of the session of a client that has sent the id `asked`, and whether the
+/// broker has assigned it. `of_user` is the tenant of its user.
+pub(super) async fn choose_client_id(
+    broker: &Broker,
+    identity: &ClientIdentity,
+    of_user: Option<&Tenant>,
+    asked: &Text,
+    clean_start: bool,
+) -> Result<(Text, bool), ConnectRefusal> {
+    let mut client_id = match broker.auth.client_id(asked, identity) {
+        Ok(Some(bound)) => bound,
+        Ok(None) if asked.is_empty() => broker.assign_client_id(),
+        Ok(None) => asked.detach(),
+        Err(error) => return Err(Refusal::ClientId.because(&error)),
+    };
+    let user = identity.user.as_deref();
+    if let Some(member) = of_user.zip(user) {
+        client_id = tenant::session_id(broker, member, &client_id, clean_start).await?;
+    }
+    if !broker.may_connect(&client_id, user) {
+        return Err(Refusal::ClientId.with(ReasonCode::NotAuthorized));
+    }
+    Ok((client_id, asked.is_empty()))
 }
 
 /// Refuses the client because this node is leaving, stands by or lacks a disk, and names the

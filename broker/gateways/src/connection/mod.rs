@@ -57,6 +57,7 @@ mod submission;
 mod subscribe;
 mod tenant;
 mod traced;
+mod trial;
 mod unsent_retained;
 mod unsubscribe;
 
@@ -91,6 +92,7 @@ use scope::count_dropped;
 pub use stream::ClientStream;
 use submission::submit;
 use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
+pub use trial::{TrialRefusal, try_access};
 
 /// Limit for the reads of data that a client had sent before its connection failed.
 const REST_READS_MAX: usize = 256;

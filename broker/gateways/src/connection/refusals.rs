@@ -115,6 +115,11 @@ impl Refusal {
 }
 
 impl ConnectRefusal {
+    /// The cause in words, for operators.
+    pub(super) fn cause(&self) -> String {
+        explained(self.reason, &self.explanation)
+    }
+
     /// Counts the refusal. Also logs it, unless the client has hung up.
     pub(super) fn report(&self, broker: &Broker, peer: &ClientOrigin, connect: &Connect) {
         if (self.refusal, self.reason) == (Refusal::Session, ReasonCode::QuotaExceeded) {
@@ -124,7 +129,7 @@ impl ConnectRefusal {
             .increment(1);
         if self.refusal != Refusal::Gone {
             let user = connect.username.as_ref().or(peer.user.as_ref());
-            let cause = explained(self.reason, &self.explanation);
+            let cause = self.cause();
             let from = (peer.address, peer.listener.name());
             log(broker, from, (Some(&connect.client_id), user), &cause);
         }

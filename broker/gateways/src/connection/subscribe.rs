@@ -340,6 +340,12 @@ async fn catch_up(
     reached.iter().all(has_cursor)
 }
 
+/// Only the topics below `geo/` have messages in protobuf.
+pub(super) fn can_have_messages(filter: &TopicFilter) -> bool {
+    let plain = filter.without_protobuf();
+    plain.is_none_or(|plain| plain.overlaps(&TopicFilter::from_static("geo/#")))
+}
+
 /// Checks whether the client may have a subscription. Returns its filter, and whether it is
 /// new.
 fn check(
@@ -349,10 +355,7 @@ fn check(
     let Ok(filter) = &wanted.filter else {
         return Err(ReasonCode::TopicFilterInvalid);
     };
-    // Other topics have no messages in protobuf.
-    let reports = TopicFilter::from_static("geo/#");
-    let plain = filter.without_protobuf();
-    if plain.is_some_and(|plain| !plain.overlaps(&reports)) {
+    if !can_have_messages(filter) {
         return Err(ReasonCode::TopicFilterInvalid);
     }
     if !may_subscribe(&scope.context.rights, filter) {

@@ -4,7 +4,6 @@ use meridian_auth::Tenant;
 use meridian_core::areas::AreaFilter;
 use meridian_core::broker::Broker;
 use meridian_core::tenants::{group_of_tenant, own_fence};
-use meridian_mqtt::packet::Connect;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
@@ -18,15 +17,15 @@ use super::scope::SessionScope;
 pub(super) async fn session_id(
     broker: &Broker,
     (tenant, user): (&Tenant, &str),
-    connect: &Connect,
     asked: &Text,
+    clean_start: bool,
 ) -> Result<Text, ConnectRefusal> {
     let look_up = || {
         let found = broker.session_id(tenant, user, asked);
         found.ok_or_else(|| Refusal::ClientId.with(ReasonCode::ClientIdentifierNotValid))
     };
     let found = look_up()?;
-    if connect.clean_start || broker.is_alone || broker.session_owner(&found).is_some() {
+    if clean_start || broker.is_alone || broker.session_owner(&found).is_some() {
         return Ok(found);
     }
     // This node's replica may still lack a session from before the user moved into its tenant.

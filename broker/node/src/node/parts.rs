@@ -252,6 +252,7 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         server_reference: options.server_reference,
         device_rates: DeviceRates::new(options.limits.device_rate),
         passwords: options.auth.verified(),
+        accounts: options.auth.cluster(),
     };
     Member::new(options, replicas, meta.group)
 }
