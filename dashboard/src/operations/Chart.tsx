@@ -1,57 +1,62 @@
-// A small line chart of one rate over time, with its present value in words.
+// A line chart of one figure over time, with its present and its highest value in words.
 
 import { useId } from 'react';
 
 import { useWords } from '../settings';
+import { timeMarks, valueMarks } from './axes';
 
-const [WIDTH, HEIGHT, TOP] = [300, 64, 6];
+/** The shortest period on the axis, so that it has two times soon after a start. */
+const SPAN_MS_MIN = 120_000;
 
 interface Props {
   title: string;
   unit: string;
-  points: { at: number; value: number | null }[];
-}
-
-/** The line, with gaps where values are missing. */
-export function pathOf(points: Props['points'], highest: number): string {
-  const [first, last] = [points[0]?.at ?? 0, points.at(-1)?.at ?? 0];
-  const span = Math.max(1, last - first);
-  let isGap = true;
-  return points
-    .map(({ at, value }) => {
-      if (value === null) {
-        isGap = true;
-        return '';
-      }
-      const x = ((at - first) / span) * WIDTH;
-      const y = HEIGHT - (value / highest) * (HEIGHT - TOP);
-      const command = isGap ? 'M' : 'L';
-      isGap = false;
-      return `${command}${x.toFixed(1)} ${y.toFixed(1)}`;
-    })
-    .join('');
+  /** Oldest first; at least one. */
+  points: { at: number; value: number }[];
 }
 
 export function Chart({ title, unit, points }: Props) {
   const { t, format } = useWords();
   const id = useId();
-  const values = points.flatMap(({ value }) => (value === null ? [] : [value]));
-  const highest = Math.max(...values, 0);
-  const now = values.at(-1);
-  const path = pathOf(points, highest || 1);
+  const [first, last] = [points[0]!, points.at(-1)!];
+  const from = Math.min(first.at, last.at - SPAN_MS_MIN);
+  const highest = Math.max(...points.map(({ value }) => value));
+  const values = valueMarks(highest);
+  // In percent: the lines stretch with the card, and the labels keep their size.
+  const x = (at: number) => ((100 * (at - from)) / (last.at - from)).toFixed(2);
+  const y = (value: number) => (100 - (100 * value) / values.at(-1)!).toFixed(2);
+  const line = `M${points.map(({ at, value }) => `${x(at)} ${y(value)}`).join('L')}`;
   return (
     <figure className="chart" aria-labelledby={id}>
       <figcaption id={id}>
-        {title} <b>{now === undefined ? '–' : `${format.number(now)} ${unit}`}</b>
+        {title}{' '}
+        <b>
+          {format.number(last.value)} {unit}{' '}
+          <span className="quiet">{t('chart.highest', { value: format.number(highest) })}</span>
+        </b>
       </figcaption>
-      <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" aria-hidden="true">
-        <path className="line" d={path} vectorEffect="non-scaling-stroke" />
+      <svg aria-hidden="true">
+        {values.map((value) => (
+          <g key={value}>
+            <line x2="100%" y1={`${y(value)}%`} y2={`${y(value)}%`} />
+            <text x={-6} y={`${y(value)}%`} dy={4} textAnchor="end">
+              {format.number(value)}
+            </text>
+          </g>
+        ))}
+        {timeMarks(from, last.at).map((at) => (
+          <g key={at}>
+            <line x1={`${x(at)}%`} x2={`${x(at)}%`} y1="100%" y2="105%" />
+            <text x={`${x(at)}%`} y="100%" dy={18} textAnchor="middle">
+              {format.clock(at)}
+            </text>
+          </g>
+        ))}
+        <svg viewBox="0 0 100 100" preserveAspectRatio="none">
+          <path className="area" d={`${line}V100H${x(first.at)}Z`} />
+          <path className="line" d={line} vectorEffect="non-scaling-stroke" />
+        </svg>
       </svg>
-      <span className="quiet">
-        {now === undefined
-          ? t('chart.waiting')
-          : t('chart.highest', { value: format.number(highest) })}
-      </span>
     </figure>
   );
 }

@@ -1,23 +1,20 @@
-// The cluster for its operator: what is wrong and what to do first, then nodes, shards, sinks,
-// clients and rates.
+// The cluster for its operator: what is wrong and what to do first, then nodes, traffic, shards
+// and sinks.
 
 import { useState } from 'react';
 
 import type { ClusterProblem } from '../api/types';
-import { useShared } from '../context';
 import { useWords } from '../settings';
 import { Ask } from '../ui/Ask';
 import { Icon } from '../ui/Icon';
 import { NodeWords } from '../ui/messages';
-import { useValue } from '../ui/observable';
 import { Capacity } from './Capacity';
-import { Chart } from './Chart';
-import { Clients } from './Clients';
-import { Nodes, Shards, Sinks } from './Tables';
+import { Nodes } from './Nodes';
+import { Shards, Sinks } from './Tables';
+import { Traffic } from './Traffic';
 import { type Question, ofNode } from './consequences';
-import { type Cluster, operateSink, samples, useCluster } from './data';
+import { type Cluster, operateSink, useCluster } from './data';
 import { type Remedy, worded } from './problems';
-import { ratesOf } from './rates';
 
 export type AskQuestion = (question: Question) => void;
 
@@ -46,11 +43,10 @@ export function OperationsPage() {
         {done}
       </p>
       <Nodes cluster={cluster} onAsk={setQuestion} />
+      <Traffic activity={cluster.activity} />
       <Capacity load={cluster.load} />
-      <Rates />
       <Shards cluster={cluster} onAsk={setQuestion} />
       <Sinks cluster={cluster} onAsk={setQuestion} onDone={finish} />
-      <Clients onAsk={setQuestion} />
       <p className="links">
         <a href="/metrics">{t('operations.metrics')}</a>{' '}
         <a href="/openapi.json">{t('operations.api')}</a>
@@ -129,28 +125,5 @@ function ProblemLine({
         </button>
       )}
     </li>
-  );
-}
-
-function Rates() {
-  const { session } = useShared();
-  const { t } = useWords();
-  const taken = useValue(samples);
-  const node = useValue(session.config)?.node.id ?? 0;
-  const charts = [
-    ['events', t('rate.events')],
-    ['meridian_messages_received_total', t('rate.received', { node })],
-    ['meridian_messages_sent_total', t('rate.sent', { node })],
-    ['meridian_messages_dropped_total', t('rate.dropped', { node })],
-  ] as const;
-  return (
-    <section>
-      <h2>{t('operations.rates')}</h2>
-      <div className="charts">
-        {charts.map(([name, title]) => (
-          <Chart key={name} title={title} unit="/s" points={ratesOf(taken, name)} />
-        ))}
-      </div>
-    </section>
   );
 }

@@ -1,100 +1,19 @@
-// Nodes, shards and sinks as tables, with what can be done with each.
+// Shards and sinks as tables, with what can be done with each.
 
 import { useState } from 'react';
 
 import type { Node, Shard, Sink } from '../api/types';
 import { useShared } from '../context';
-import type { Format } from '../i18n/format';
 import { useWords } from '../settings';
 import { ScrollArea } from '../ui/ScrollArea';
 import { useValue } from '../ui/observable';
 import type { AskQuestion } from './OperationsPage';
-import { type NodeChange, ofMove, ofNode, ofPause, ofRebalance, ofTransfer } from './consequences';
+import { ofMove, ofPause, ofRebalance, ofTransfer } from './consequences';
 import { type Cluster, operateSink } from './data';
 
 interface Props {
   cluster: Cluster;
   onAsk: AskQuestion;
-}
-
-function changes(node: Node): NodeChange[] {
-  if (!node.up) return ['evict'];
-  return node.draining || node.leaving ? ['undrain'] : ['drain', 'leave'];
-}
-
-/** The work of a node beside the average one. */
-function workOf(node: Node, { load }: Cluster, format: Format): string {
-  const percent = load.nodes.find(({ id }) => id === node.id)?.work_percent ?? null;
-  return percent === null ? '–' : format.percent(percent);
-}
-
-export function Nodes({ cluster, onAsk }: Props) {
-  const { t, format } = useWords();
-  const state = (node: Node) => {
-    if (!node.up) return t('node.down');
-    if (node.leaving) return t('node.leaving');
-    return node.draining ? t('node.draining') : t('node.up');
-  };
-  return (
-    <section>
-      <h2>{t('operations.nodes')}</h2>
-      <ScrollArea label={t('operations.nodes')}>
-        <table>
-          <thead>
-            <tr>
-              <th>{t('col.node')}</th>
-              <th>{t('col.state')}</th>
-              <th>{t('col.stores')}</th>
-              <th className="number">{t('col.replicas')}</th>
-              <th className="number">{t('col.leads')}</th>
-              <th className="number">{t('col.work')}</th>
-              <th className="number">{t('col.clients')}</th>
-              <th>{t('col.zone')}</th>
-              <th>{t('col.disk')}</th>
-              <th>{t('col.uptime')}</th>
-              <th>
-                <span className="hidden">{t('col.actions')}</span>
-              </th>
-            </tr>
-          </thead>
-          <tbody>
-            {cluster.nodes.map((node) => (
-              <tr key={node.id} className={node.up ? '' : 'bad'}>
-                <th scope="row">
-                  {node.id} <span className="quiet">{node.address}</span>
-                </th>
-                <td>{state(node)}</td>
-                <td>{node.copies ? t(`copies.${node.copies}`) : '–'}</td>
-                <td className="number">{node.replicas ?? '–'}</td>
-                <td className="number">
-                  {cluster.shards.filter((shard) => shard.leader === node.id).length}
-                </td>
-                <td className="number">{workOf(node, cluster, format)}</td>
-                <td className="number">{node.connections ?? '–'}</td>
-                <td>{node.zone || '–'}</td>
-                <td>
-                  {node.disk ? t('node.free', { free: format.bytes(node.disk.free_bytes) }) : '–'}
-                </td>
-                <td>{node.uptime_s === undefined ? '–' : format.duration(node.uptime_s * 1000)}</td>
-                <td className="actions">
-                  {cluster.nodes.length > 1 &&
-                    changes(node).map((change) => (
-                      <button
-                        key={change}
-                        type="button"
-                        onClick={() => onAsk(ofNode(change, node, cluster, t))}
-                      >
-                        {t(`do.${change}`)}
-                      </button>
-                    ))}
-                </td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      </ScrollArea>
-    </section>
-  );
 }
 
 export function Shards({ cluster, onAsk }: Props) {

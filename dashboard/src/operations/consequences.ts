@@ -149,7 +149,7 @@ export function ofKick(id: string, withSession: boolean, t: Translate): Question
   };
 }
 
-/** Removes a fence; `inside` are the vehicles in it. */
+/** Removes a fence; `inside` are the names of the vehicles in it. */
 export function ofFenceRemoval(
   id: string,
   name: string,
@@ -157,7 +157,8 @@ export function ofFenceRemoval(
   t: Translate,
   format: Format,
 ): Question {
-  const named = { fence: name, count: inside.length, names: inside.slice(0, 5).join(', ') };
+  const sorted = [...inside].sort(new Intl.Collator(undefined, { numeric: true }).compare);
+  const named = { fence: name, count: inside.length, names: sorted.slice(0, 5).join(', ') };
   const more =
     inside.length > 5 ? ` ${t('ask.andMore', { more: format.number(inside.length - 5) })}` : '';
   return {

@@ -1,18 +1,13 @@
-// The state of the cluster, read while the page of operations is open, and samples of the metrics,
-// which go on in the background so that the charts have a past.
+// The state of the cluster, read while the page of operations is open.
 
-import { call, metrics, segment } from '../api/client';
+import { Refused, call, segment } from '../api/client';
 import { useRead } from '../api/queries';
-import type { Client, ClusterLoad, ClusterProblem, Node, Page, Shard, Sink } from '../api/types';
-import { user } from '../api/user';
+import type { ClusterLoad, ClusterProblem, Node, Page, Schemas, Shard, Sink } from '../api/types';
 import type { Translate } from '../i18n/text';
-import { Observable } from '../ui/observable';
-import { mostBehindFirst } from './lag';
-import { type Sample, append, parseMetrics } from './rates';
 
 const READ_MS = 3000;
-const SAMPLE_MS = 5000;
-const CLIENTS_SHOWN = 200;
+
+export type Activity = Schemas['ClusterActivity'];
 
 export interface Cluster {
   nodes: Node[];
@@ -20,51 +15,24 @@ export interface Cluster {
   sinks: Sink[];
   problems: ClusterProblem[];
   load: ClusterLoad;
+  /** Null from a node of release 0.3. */
+  activity: Activity | null;
 }
 
-export const samples = new Observable<Sample[]>([]);
-
-const COUNTED = [
-  'meridian_messages_received_total',
-  'meridian_messages_sent_total',
-  'meridian_messages_dropped_total',
-] as const;
-
-async function sample(): Promise<void> {
-  const [text, shards] = await Promise.all([metrics(), call<Page<Shard>>('shards')]);
-  const found = parseMetrics(text);
-  const values: Record<string, number> = {
-    events: shards.data.reduce((sum, shard) => sum + shard.events_next, 0),
-  };
-  for (const name of COUNTED) values[name] = found.get(name) ?? 0;
-  samples.set(append(samples.get(), { at: Date.now(), values }));
-}
-
-/** Samples the metrics until the page is closed. */
-export function startSampling(): () => void {
-  const next = () => {
-    const known = user.get();
-    if (!document.hidden && known && !known.tenant) sample().catch(() => undefined);
-  };
-  // The first sample is taken as soon as the user is known.
-  const stopWaiting = user.subscribe(() => {
-    stopWaiting();
-    next();
+const readActivity = (signal: AbortSignal) =>
+  call<Activity>('cluster/activity', { signal }).catch((error: unknown) => {
+    if (error instanceof Refused && error.status === 404) return null;
+    throw error;
   });
-  const timer = setInterval(next, SAMPLE_MS);
-  return () => {
-    stopWaiting();
-    clearInterval(timer);
-  };
-}
 
 async function readCluster(signal: AbortSignal): Promise<Cluster> {
-  const [nodes, shards, sinks, problems, load] = await Promise.all([
+  const [nodes, shards, sinks, problems, load, activity] = await Promise.all([
     call<Page<Node>>('nodes', { signal }),
     call<Page<Shard>>('shards', { signal }),
     call<Page<Sink>>('sinks', { signal }),
     call<{ data: ClusterProblem[] }>('problems', { signal }),
     call<ClusterLoad>('cluster/load', { signal }),
+    readActivity(signal),
   ]);
   return {
     nodes: nodes.data,
@@ -72,6 +40,7 @@ async function readCluster(signal: AbortSignal): Promise<Cluster> {
     sinks: sinks.data,
     problems: problems.data,
     load,
+    activity,
   };
 }
 
@@ -83,22 +52,6 @@ export function useCluster(): { cluster: Cluster | null; readAgain: () => void }
     refetchInterval: READ_MS,
   });
   return { cluster: data, readAgain: () => void reload() };
-}
-
-/** The sessions whose client id contains `text`, as far as a table can show them. */
-export async function findClients(
-  text: string,
-  isSlow: boolean,
-  isLagging: boolean,
-  signal: AbortSignal,
-): Promise<{ clients: Client[]; count: number }> {
-  // A node of release 0.3 refuses the parameter.
-  const lagging = isLagging ? '&lagging=true' : '';
-  const { data } = await call<Page<Client>>(`clients?slow=${isSlow}${lagging}`, { signal });
-  if (isLagging) data.sort(mostBehindFirst);
-  const wanted = text.trim().toLowerCase();
-  const found = data.filter((client) => client.client_id.toLowerCase().includes(wanted));
-  return { clients: found.slice(0, CLIENTS_SHOWN), count: found.length };
 }
 
 /** Resumes or tests a sink, and returns the result in the words of the node. */
