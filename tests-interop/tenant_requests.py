@@ -35,7 +35,11 @@ READS: dict[str, list[str]] = {
     "listAlerts": ["alerts", "alerts?acknowledged=true", "alerts?order=newest&type=alarm"],
     "listAcknowledgedAlerts": ["alerts/acknowledged"],
     "listChanges": ["audit?limit=1000"],
-    "listClients": ["clients", "clients?details=true"],
+    "listClients": ["clients", "clients?details=true", "clients?search=$only"],
+    "listSubscriptions": ["subscriptions", "subscriptions?topic=tenants/$name/%23",
+                          "subscriptions?client=$id"],
+    "listRetained": ["retained?limit=1000", "retained?topic=geo/$region/%23"],
+    "getRetained": ["retained/message?topic=geo/$region/$only/position"],
     "getClient": ["clients/$id", "clients/$only"],
     "listCustomerLinks": ["customer-links"],
     "listDevices": ["devices"],
@@ -107,13 +111,13 @@ CLOSED = """
 listNodes changeNode promote rebalance listProblems addRegion removeRegion listShards splitShard
 transferShard verifyShard moveShard listSinks pauseSink resumeSink replaySink stopReplay testSink
 getBackupSchedule createBackup noteBackup reload traceClient putTenant removeTenant
-changeCopies
-getClusterLoad
+changeCopies getClusterLoad getClusterActivity
 """.split()
 
 # Tests of their own make these calls.
 ELSEWHERE = """
 followPositions queryGraphql getCustomerView signIn signOut listCriticalAlerts putAlertSeverities
+checkAccess
 """.split()
 
 

@@ -194,6 +194,9 @@ def call_for_operators(api):
     subprocess.run([*publish, "-t", "a", "-m", "b", "-q", "1"], check=True)
     api.until(lambda client: client["ended"], "getClient", "c")
     assert api("listClients", query="details=true")["data"]
+    api("publish", body={"topic": "kept", "payload": "1", "qos": 1, "retain": True})
+    api("getRetained", query="topic=kept")
+    api("checkAccess", query="topic=geo/hel")
     api("traceClient", query="client=c&seconds=1")
     api("signIn", body={"token": TOKEN})
     page = {"redirect_url": "https://fleet.example/"}
@@ -253,7 +256,7 @@ def test_each_answer_has_exactly_the_members_of_its_description(api):
     call_for_notifications(api)
     call_for_accounts(api)
     need_parameters = ("findPositions", "followPositions", "listFigures", "traceClient")
-    need_parameters += ("getAddress", "getCustomerView")
+    need_parameters += ("getAddress", "getCustomerView", "getRetained", "checkAccess")
     for name, (method, path, _) in api.operations.items():
         if method == "get" and "{" not in path and name not in need_parameters:
             api(name)

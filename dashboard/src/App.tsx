@@ -18,6 +18,7 @@ import { wordsFor } from './i18n/words';
 import { Session } from './live/session';
 import { MapPane } from './map/MapPane';
 import type { MapController } from './map/controller';
+import { MqttPage } from './mqtt/MqttPage';
 import { Navigation } from './Navigation';
 import { OperationsPage } from './operations/OperationsPage';
 import { ReportsPage } from './reports/ReportsPage';
@@ -33,6 +34,7 @@ const PAGES: Record<PageName, () => ReactNode> = {
   fences: FencesPage,
   alerts: AlertsPage,
   reports: ReportsPage,
+  mqtt: MqttPage,
   operations: OperationsPage,
   access: AccessPage,
 };
@@ -59,9 +61,13 @@ export function App() {
     [session, map],
   );
   const mayOperate = useMayOperate();
+  const isOperator = useMay('operator');
   const isAdmin = useMay('admin');
   const mustSignIn = useValue(session.problem)?.status === 401;
-  const lacksRole = (page === 'operations' && !mayOperate) || (page === 'access' && !isAdmin);
+  const lacksRole =
+    (page === 'mqtt' && !isOperator) ||
+    (page === 'operations' && !mayOperate) ||
+    (page === 'access' && !isAdmin);
   const Page = PAGES[page];
   return (
     <WordsContext value={words}>
@@ -126,7 +132,7 @@ function useSession() {
 function RoleMissing({ page }: { page: PageName }) {
   const { t } = useWords();
   const known = useValue(user);
-  const notOperating = known?.tenant ? 'tenant.providerOnly' : 'operations.role';
+  const notOperating = known?.tenant && page !== 'mqtt' ? 'tenant.providerOnly' : 'operations.role';
   const reason = page === 'access' ? 'access.adminsOnly' : notOperating;
   return (
     <div className="wide">

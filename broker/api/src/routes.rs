@@ -85,6 +85,8 @@ pub(crate) fn guarded() -> Routes {
         "operate": regions::list, regions::add, regions::remove, regions::split;
         "operate": operate::shards, cluster::transfer, cluster::verify, cluster::move_copy;
         "operate": clients::list, clients::show, operate::kick, trace::trace;
+        "operate": operate::subscriptions::list, operate::retained::list, operate::retained::show;
+        "operate": operate::access_check::check, operate::activity::show;
         "operate": sinks::list, sinks::pause, sinks::resume, sinks::test;
         "operate": sinks::replay, sinks::stop_replay;
         "operate": backup::schedule, backup::create, backup::stored;

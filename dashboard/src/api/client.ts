@@ -64,11 +64,6 @@ export async function versionOf(path: string): Promise<string | null> {
   return response.headers.get('ETag');
 }
 
-/** The metrics of the node, as text. */
-export async function metrics(): Promise<string> {
-  return (await send('/metrics', {})).text();
-}
-
 async function send(url: string, options: Options): Promise<Response> {
   const { method = 'GET', body, signal, timeoutMs = ANSWER_TIMEOUT_MS } = options;
   const limit = AbortSignal.timeout(timeoutMs);

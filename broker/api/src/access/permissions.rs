@@ -109,6 +109,11 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("post",   "/api/v1/nodes/{id}/copies/{copies}", OPERATOR, "node.copies", PROVIDER),
     ("post",   "/api/v1/cluster/promote", ADMIN, "cluster.promote", PROVIDER),
     ("get",    "/api/v1/cluster/load", VIEWER, "", PROVIDER),
+    ("get",    "/api/v1/cluster/activity", VIEWER, "", PROVIDER),
+    ("get",    "/api/v1/subscriptions", OPERATOR, "", ALL),
+    ("get",    "/api/v1/retained", OPERATOR, "", ALL),
+    ("get",    "/api/v1/retained/message", ADMIN, "", ALL),
+    ("get",    "/api/v1/access-check", ADMIN, "", ALL),
     ("post",   "/api/v1/cluster/rebalance", OPERATOR, "cluster.rebalance", PROVIDER),
     ("get",    "/api/v1/problems", VIEWER, "", PROVIDER),
     ("get",    "/api/v1/regions", VIEWER, "", ALL),
@@ -165,7 +170,8 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
 /// Whether a call serves to find out why a node does not reach its cluster, or to repair that. No
 /// such call shows the data of devices, or changes a cluster that works.
 pub(crate) fn is_for_repair(method: &Method, path: &str) -> bool {
-    const SHOWN: &str = "nodes shards cluster/load regions problems sinks clients config audit";
+    const SHOWN: &str =
+        "nodes shards cluster/load cluster/activity regions problems sinks clients config audit";
     let Some(path) = path.strip_prefix("/api/v1/") else {
         return true;
     };
