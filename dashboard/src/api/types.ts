@@ -101,6 +101,8 @@ export interface Config {
 }
 
 export interface DashboardConfig {
+  /** Whether the node belongs to `meridian demo`. */
+  demo?: boolean;
   /** WebSocket listeners of the node for MQTT: their ports, or the addresses for clients. */
   ws: string | null;
   wss: string | null;
