@@ -54,7 +54,7 @@ pub async fn retained_page(
 ) -> Result<(Vec<v1::ListedRetained>, bool), QueryFailure> {
     let query = &v1::RetainedListQuery {
         after: after.map(str::to_owned),
-        ..query_of(scope, filter.pattern(), limit)
+        ..query_of(scope, filter.as_str(), limit)
     };
     let reach = node.shards.map().of_filter(filter);
     let reached = reach.shards();
@@ -84,13 +84,16 @@ pub async fn retained_message(
     scope: &Scope,
     topic: &TopicName,
 ) -> Result<Option<v1::ListedRetained>, QueryFailure> {
+    // A filter would read it as a shared subscription. No client can publish there.
+    if topic.levels().next() == Some("$share") {
+        return Ok(None);
+    }
     let query = v1::RetainedListQuery {
         with_payloads: true,
         ..query_of(scope, topic.as_str(), 1)
     };
     let shard = node.shards.get(node.shards.map().of_topic(topic));
-    let mut found = ask(node, shard, &query).await?.messages.into_iter();
-    Ok(found.find(|message| message.topic == topic.as_str()))
+    Ok(ask(node, shard, &query).await?.messages.pop())
 }
 
 fn query_of(scope: &Scope, filter: &str, limit: usize) -> v1::RetainedListQuery {
