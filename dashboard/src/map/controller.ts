@@ -36,7 +36,7 @@ const ATLAS = { coarse, fine };
 const FINE_ZOOM = 5;
 const PADDING_PX = 60;
 /** How near a fit may come: closer, a single vehicle would have no surroundings. */
-const FIT_ZOOM_MAX = 15;
+const FIT_ZOOM_MAX = 16;
 const PICK_PX = 8;
 
 export interface MapTexts {
