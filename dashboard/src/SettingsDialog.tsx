@@ -1,4 +1,4 @@
-// Language, appearance, units, time zone, and the MQTT user for live events.
+// Language, appearance, units, clock, time zone, and the MQTT user for live events.
 
 import { useState } from 'react';
 
@@ -20,7 +20,7 @@ export function SettingsDialog({ onClose }: { onClose: () => void }) {
   const chosen = useValue(settings);
   const link = useValue(session.link);
   const config = useValue(session.config);
-  const select = <K extends 'language' | 'theme' | 'units' | 'zone'>(
+  const select = <K extends 'language' | 'theme' | 'units' | 'clock' | 'zone'>(
     key: K,
     options: [Settings[K], string][],
   ) => (
@@ -46,6 +46,11 @@ export function SettingsDialog({ onClose }: { onClose: () => void }) {
       {select('units', [
         ['metric', t('units.metric')],
         ['imperial', t('units.imperial')],
+      ])}
+      {select('clock', [
+        ['', t('clock.locale')],
+        ['h23', t('clock.h23')],
+        ['h12', t('clock.h12')],
       ])}
       {select('zone', [
         ['', t('zone.system', { zone: systemZone() })],

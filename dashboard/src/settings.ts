@@ -4,7 +4,7 @@ import { createContext, useContext } from 'react';
 
 import type { Credentials } from './live/socket';
 import { isZone } from './i18n/calendar';
-import type { Units } from './i18n/format';
+import type { Clock, Units } from './i18n/format';
 import { LANGUAGES, type Language, preferredLanguage } from './i18n/text';
 import { type Words, wordsFor } from './i18n/words';
 import type { Theme } from './map/theme';
@@ -14,6 +14,7 @@ export interface Settings {
   language: Language;
   theme: Theme | 'system';
   units: Units;
+  clock: Clock;
   /** A time zone such as `Europe/Helsinki`; empty for that of the browser. */
   zone: string;
   /** Whether the browser notifies of new alerts. */
@@ -35,6 +36,7 @@ function read(): Settings {
     units: ['en-US', 'en-GB', 'en-LR', 'my-MM'].includes(navigator.language)
       ? 'imperial'
       : 'metric',
+    clock: '',
     zone: '',
     notify: false,
     notifyFor: '',

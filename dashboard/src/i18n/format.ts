@@ -1,8 +1,10 @@
-// Numbers with units, times and durations, in the user's language and units.
+// Numbers with units, times and durations, in the user's locale and units.
 
-import type { Language, Translate } from './text';
+import type { Translate } from './text';
 
 export type Units = 'metric' | 'imperial';
+/** 24 hours, 12 hours, or empty for the clock of the locale. */
+export type Clock = 'h23' | 'h12' | '';
 
 const M_PER_MILE = 1609.344;
 const M_PER_FOOT = 0.3048;
@@ -44,6 +46,8 @@ export interface Format {
   day: (date: string) => string;
   /** The time of day alone. */
   clock: (ms: number) => string;
+  /** The time of day with its seconds. */
+  seconds: (ms: number) => string;
   number: (value: number) => string;
   percent: (value: number) => string;
   bytes: (value: number) => string;
@@ -51,11 +55,12 @@ export interface Format {
 }
 
 export function formatter(
-  language: Language,
+  locale: string,
   units: Units,
   t: Translate,
   now = Date.now,
   timeZone?: string,
+  clock?: Clock,
 ): Format {
   // A long report has many numbers, and a format is costly to make.
   const formats = new Map<string, Intl.NumberFormat>();
@@ -65,12 +70,13 @@ export function formatter(
       maximumFractionDigits: digits,
       ...(unit && { style: 'unit' as const, unit }),
     };
-    if (!formats.has(key)) formats.set(key, new Intl.NumberFormat(language, options));
+    if (!formats.has(key)) formats.set(key, new Intl.NumberFormat(locale, options));
     return formats.get(key)!.format(value);
   };
   const dates = (options: Intl.DateTimeFormatOptions) =>
-    new Intl.DateTimeFormat(language, { timeZone, ...options });
+    new Intl.DateTimeFormat(locale, { timeZone, hourCycle: clock || undefined, ...options });
   const time = dates({ timeStyle: 'short' });
+  const withSeconds = dates({ timeStyle: 'medium' });
   const date = dates({ dateStyle: 'short' });
   const both = dates({ dateStyle: 'medium', timeStyle: 'short' });
   const day = dates({
@@ -94,6 +100,7 @@ export function formatter(
     dateAndTime: (ms) => both.format(ms),
     day: (text) => day.format(Date.parse(text)),
     clock: (ms) => time.format(ms),
+    seconds: (ms) => withSeconds.format(ms),
     number: (value) => number(value, Math.abs(value) < 10 ? 1 : 0),
     percent: (value) => number(value, 0) + '\u00a0%',
     bytes: (value) =>

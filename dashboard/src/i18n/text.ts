@@ -63,8 +63,8 @@ export function preferredLanguage(wanted: readonly string[]): Language {
   return (short.find((language) => language in TEXTS) as Language | undefined) ?? 'en';
 }
 
-export function translator(language: Language): Translate {
-  const number = new Intl.NumberFormat(language, { maximumFractionDigits: 1 });
+export function translator(language: Language, locale: string = language): Translate {
+  const number = new Intl.NumberFormat(locale, { maximumFractionDigits: 1 });
   // Each language has two forms. The phone app lacks Intl.PluralRules.
   const isOne = (count: number) => (language === 'fr' ? count < 2 : count === 1);
   return (key, values = {}) =>
