@@ -44,6 +44,8 @@ pub enum Defect {
     ReportsSealEarly,
     /// A shard does not keep the exactly-once id of a job's command. `tests/jobs.rs` plants it.
     ForgetsJobIds,
+    /// A command loses the times of the check of its conditions. `tests/conditions.rs` plants it.
+    ForgetsConditions,
     /// A rule stores a critical alert as delivered before it sends it. `tests/rules.rs` plants it.
     CountsAttemptAsDelivered,
 }

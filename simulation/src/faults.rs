@@ -137,7 +137,9 @@ pub async fn inject_faults(cluster: Arc<Cluster>, history: Shared, times: Times)
         // `interrupt_moves` causes its faults.
         Some(Defect::DropsTooEarly) => return,
         // Their tests call `interrupt_node`.
-        Some(Defect::ForgetsJobIds | Defect::CountsAttemptAsDelivered) => return,
+        Some(
+            Defect::ForgetsJobIds | Defect::ForgetsConditions | Defect::CountsAttemptAsDelivered,
+        ) => return,
         // These need no fault, or only the mistake of an operator.
         Some(Defect::SkipsEntries | Defect::MixesClusters | Defect::LosesSettings) => return,
     };

@@ -39,6 +39,15 @@ pub(super) fn tamper(entry: &mut v1::Entry, group: &str, defect: Defect) {
                 command.connection = None;
             }
         }
+        Defect::ForgetsConditions => {
+            for command in &mut decoded.commands {
+                if let Some(records::command::Body::Publish(publish)) = &mut command.body
+                    && let Some(message) = &mut publish.message
+                {
+                    message.user.clear();
+                }
+            }
+        }
         Defect::ForgetsJobIds => {
             for command in &mut decoded.commands {
                 if let Some(records::command::Body::Publish(publish)) = &mut command.body {
