@@ -24,7 +24,8 @@ export function wordsFor(chosen: {
   clock?: Clock;
 }): Words {
   const { language, units } = chosen;
-  const locale = localeFor(language, navigator.languages);
+  // Unit tests run without a browser.
+  const locale = localeFor(language, typeof self === 'undefined' ? [] : navigator.languages);
   const t = translator(language, locale);
   const format = formatter(locale, units, t, Date.now, chosen.zone || undefined, chosen.clock);
   return { t, format, language, locale, units, zone: chosen.zone || systemZone() };
