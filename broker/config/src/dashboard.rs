@@ -24,6 +24,8 @@ keys! {
         /// Address at which customers reach the nodes, such as `https://track.example.com`.
         /// [Links for customers](../guide/customer-links.md) begin with it.
         customer_url: Option<String> = Key::parsed("URL", whole_origin),
+        /// Whether the page offers things to try. [The demo](../guide/demo.md) sets it.
+        demo: bool = Key::boolean().or(false),
     }
 }
 

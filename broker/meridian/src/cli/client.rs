@@ -239,24 +239,56 @@ impl MqttClient {
         self.send(&Packet::Publish(publish)).await?;
         let Some(id) = id else { return Ok(()) };
         loop {
-            match self.receive().await? {
+            let answer = self.answer(|packet| match packet {
                 Packet::PubAck(ack) | Packet::PubComp(ack) if ack.packet_id == id => {
-                    return answered(ack.reason);
+                    Some((ack.reason, true))
                 }
-                Packet::PubRec(ack) if ack.packet_id == id => {
-                    answered(ack.reason)?;
-                    let release = Ack::new(id, ReasonCode::Success);
-                    self.send(&Packet::PubRel(release)).await?;
+                Packet::PubRec(ack) if ack.packet_id == id => Some((ack.reason, false)),
+                _ => None,
+            });
+            let (reason, is_complete) = answer.await?;
+            answered(reason)?;
+            if is_complete {
+                return Ok(());
+            }
+            let release = Ack::new(id, ReasonCode::Success);
+            self.send(&Packet::PubRel(release)).await?;
+        }
+    }
+
+    /// Receives and acknowledges a message of QoS 0 or 1, if one arrives before `deadline`.
+    pub(super) async fn message_before(
+        &mut self,
+        deadline: Instant,
+    ) -> Result<Option<Publish>, String> {
+        let mut end = std::pin::pin!(tokio::time::sleep_until(deadline));
+        loop {
+            while let Some(packet) = self.decode()? {
+                self.early.push_back(packet);
+            }
+            while let Some(packet) = self.early.pop_front() {
+                if let Packet::Publish(publish) = packet {
+                    self.acknowledge(&publish).await?;
+                    return Ok(Some(publish));
                 }
-                Packet::Disconnect(disconnect) => {
-                    return Err(format!(
-                        "the broker closed the connection: {}",
-                        disconnect.reason
-                    ));
-                }
-                _ => {}
+            }
+            if self.wait(end.as_mut()).await?.is_some() {
+                return Ok(None);
             }
         }
+    }
+
+    pub(super) async fn acknowledge(&mut self, publish: &Publish) -> Result<(), String> {
+        let Some(packet_id) = publish.packet_id else {
+            return Ok(());
+        };
+        let ack = Ack::new(packet_id, ReasonCode::Success);
+        let answer = if publish.qos == QoS::ExactlyOnce {
+            Packet::PubRec(ack)
+        } else {
+            Packet::PubAck(ack)
+        };
+        self.send(&answer).await
     }
 
     pub(super) async fn subscribe(

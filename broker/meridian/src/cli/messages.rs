@@ -10,8 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use clap::{ArgAction, Args};
-use meridian_mqtt::packet::{Ack, Packet, Publish, QoS, Version};
-use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::packet::{Packet, Publish, QoS, Version};
 use meridian_mqtt::topic::TopicFilter;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -334,7 +333,7 @@ impl SubCommand<'_> {
                         self.print(&publish);
                         left -= 1;
                     }
-                    acknowledge(&mut client, &publish).await.err()
+                    client.acknowledge(&publish).await.err()
                 }
                 Ok(Packet::PubRel(ack)) => client.send(&Packet::PubComp(ack)).await.err(),
                 Ok(Packet::Disconnect(disconnect)) => Some(format!(
@@ -423,19 +422,6 @@ impl SubCommand<'_> {
         }
         write_output(&line);
     }
-}
-
-async fn acknowledge(client: &mut MqttClient, publish: &Publish) -> CommandResult {
-    let Some(packet_id) = publish.packet_id else {
-        return Ok(());
-    };
-    let ack = Ack::new(packet_id, ReasonCode::Success);
-    let answer = if publish.qos == QoS::ExactlyOnce {
-        Packet::PubRec(ack)
-    } else {
-        Packet::PubAck(ack)
-    };
-    client.send(&answer).await
 }
 
 fn level(qos: u8) -> QoS {

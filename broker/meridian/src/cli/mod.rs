@@ -36,8 +36,6 @@ mod cluster_status;
 mod cluster_users;
 mod core_dumps;
 mod demo;
-mod demo_journeys;
-mod demo_nodes;
 mod device;
 mod format;
 mod http;

@@ -6,8 +6,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::api::ApiArgs;
+use meridian_mqtt::packet::Version;
+use tokio::sync::mpsc::Receiver;
 
+use crate::cli::CommandResult;
+use crate::cli::api::ApiArgs;
+use crate::cli::client::ConnectOptions;
+
+const MAP: &[u8] = include_bytes!("helsinki/map.pmtiles");
+/// A node that was killed on request stays away long enough for the dashboard to show its loss.
+const RESTART_DELAY: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Time limit until all nodes serve.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time limit for one node to stop.
@@ -30,6 +40,8 @@ pub(super) struct DemoNodes {
 struct DemoNode {
     /// The node ends when its standard input is closed, even if this process is killed.
     child: Child,
+    command: Command,
+    restart_at: Option<Instant>,
     api: ApiArgs,
     folder: PathBuf,
 }
@@ -53,6 +65,8 @@ impl DemoNodes {
             let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
             std::fs::create_dir_all(&folder).map_err(failed)?;
             let log = File::create(folder.join("log")).map_err(failed)?;
+            let map = folder.join("helsinki.pmtiles");
+            std::fs::write(&map, MAP).map_err(failed)?;
             let on = |port: u16| format!("127.0.0.1:{}", port + at);
             let mut command = Command::new(&program);
             command
@@ -64,7 +78,11 @@ impl DemoNodes {
                 .env("MERIDIAN__LISTENERS__WS__BIND", on(ports.ws))
                 .env("MERIDIAN__LISTENERS__HTTP__BIND", on(ports.http))
                 .env("MERIDIAN__DASHBOARD__NODES", pages.join(","))
-                // A vehicle jumps when the demo starts again, and races with `--speed`.
+                .env("MERIDIAN__DASHBOARD__CUSTOMER_URL", page(at))
+                .env("MERIDIAN__DASHBOARD__DEMO", "true")
+                // The blocks of the town are short, and a trail must not cut through them.
+                .env("MERIDIAN__GEO__MIN_DISTANCE", "10m")
+                // The vehicles race with `--speed`.
                 .env("MERIDIAN__GEO__MAX_SPEED", "off")
                 .env("MERIDIAN__SINKS__EVENTS__TYPE", "file")
                 .env(
@@ -78,17 +96,19 @@ impl DemoNodes {
                     .env("MERIDIAN__CLUSTER__SEEDS", seeds.join(","))
                     .env("MERIDIAN__CLUSTER__BOOTSTRAP", &seeds[0]);
             }
-            let child = command
+            if !has_own_map() {
+                command.env("MERIDIAN__DASHBOARD__MAP", map);
+            }
+            command
                 .stdin(Stdio::piped())
                 .stdout(log.try_clone().map_err(failed)?)
                 .stderr(log)
                 // Ctrl-C must only reach this process, which stops the nodes one after the other.
-                .process_group(0)
-                .spawn()
-                .map_err(|error| format!("{}: {error}", program.display()))?;
-            std::fs::write(folder.join("pid"), format!("{}\n", child.id())).map_err(failed)?;
+                .process_group(0);
             nodes.push(DemoNode {
-                child,
+                child: spawn(&mut command, &folder)?,
+                command,
+                restart_at: None,
                 api: ApiArgs::at(format!("http://{}", on(ports.http))),
                 folder,
             });
@@ -121,18 +141,44 @@ impl DemoNodes {
         }
     }
 
-    /// Returns when no node is left, with the last error message.
-    pub(super) async fn all_ended(&mut self) -> String {
-        loop {
-            let mut left = 0;
+    /// Kills the nodes that `requests` names, and starts them again. Fails when no node is left.
+    pub(super) async fn supervise(&mut self, mut requests: Receiver<usize>) -> CommandResult {
+        while self.running() > 0 {
+            tokio::select! {
+                Some(node) = requests.recv() => match self.kill(node) {
+                    Ok(()) => print_stdout!("\nkilled node {node}; it starts again in {RESTART_DELAY:?}"),
+                    Err(reason) => print_stdout!("\ndid not kill node {node}: {reason}"),
+                },
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            }
             for node in &mut self.nodes {
-                left += usize::from(node.child.try_wait().is_ok_and(|status| status.is_none()));
+                if node
+                    .restart_at
+                    .take_if(|at| *at <= Instant::now())
+                    .is_some()
+                {
+                    node.child = spawn(&mut node.command, &node.folder)?;
+                }
             }
-            if left == 0 {
-                return self.nodes[0].error_with_log("has ended, and so have all other nodes");
-            }
-            tokio::time::sleep(Duration::from_millis(500)).await;
         }
+        Err(self.nodes[0].error_with_log("has ended, and so have all other nodes"))
+    }
+
+    fn kill(&mut self, number: usize) -> CommandResult {
+        if self.running() < self.nodes.len().max(3) {
+            return Err("the demo needs at least three nodes for that, and all must run".into());
+        }
+        let node = number.checked_sub(1).and_then(|at| self.nodes.get_mut(at));
+        let node = node.ok_or("the demo has no such node")?;
+        let ended = node.child.kill().and_then(|()| node.child.wait());
+        ended.map_err(|error| error.to_string())?;
+        node.restart_at = Some(Instant::now() + RESTART_DELAY);
+        Ok(())
+    }
+
+    fn running(&mut self) -> usize {
+        let states = self.nodes.iter_mut().map(|node| node.child.try_wait());
+        states.filter(|state| matches!(state, Ok(None))).count()
     }
 
     /// Stops the nodes one after the other, each with time to hand over.
@@ -148,6 +194,39 @@ impl DemoNodes {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
+    }
+}
+
+/// Whether the environment, which the nodes inherit, names other streets.
+fn has_own_map() -> bool {
+    let keys = ["MERIDIAN__DASHBOARD__MAP", "MERIDIAN__DASHBOARD__TILES"];
+    keys.iter().any(|key| std::env::var_os(key).is_some())
+}
+
+fn spawn(command: &mut Command, folder: &Path) -> Result<Child, String> {
+    let failed = |error| format!("could not start {}: {error}", folder.display());
+    let child = command.spawn().map_err(failed)?;
+    std::fs::write(folder.join("pid"), format!("{}\n", child.id())).map_err(failed)?;
+    Ok(child)
+}
+
+/// The options of a client of the node with this MQTT port.
+pub(super) fn client_options(client_id: String, port: u16) -> ConnectOptions {
+    ConnectOptions {
+        host: "127.0.0.1".into(),
+        port,
+        source: None,
+        tls: None,
+        websocket: false,
+        version: Version::V5,
+        client_id,
+        clean_start: true,
+        session_expiry_s: 0,
+        keep_alive_s: 60,
+        username: None,
+        password: None,
+        will: None,
+        debug: false,
     }
 }
 
