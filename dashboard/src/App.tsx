@@ -12,6 +12,7 @@ import { noticesOf, notify } from './alerts/notify';
 import { notifyState, subscribe } from './alerts/push';
 import { Banners } from './Banners';
 import { SharedContext } from './context';
+import { DemoCard } from './demo/DemoCard';
 import { FencesPage } from './fences/FencesPage';
 import { FleetPage } from './fleet/FleetPage';
 import { wordsFor } from './i18n/words';
@@ -94,6 +95,7 @@ export function App() {
               {lacksRole ? <RoleMissing page={page} /> : <Page key={page} />}
             </section>
             <MapPane theme={theme} reach={reach} onChange={setMap} />
+            <DemoCard />
             <Banners reach={reach} />
             {mustSignIn && <SignInDialog />}
           </main>
