@@ -40,11 +40,13 @@ pub enum AlertKind {
     IgnitionOn,
     /// The ignition was turned off.
     IgnitionOff,
+    /// The device has left its place with the ignition off.
+    DeviceTowed,
 }
 
 impl AlertKind {
     /// All kinds.
-    pub const ALL: [AlertKind; 16] = [
+    pub const ALL: [AlertKind; 17] = [
         AlertKind::GeofenceExit,
         AlertKind::GeofenceEnter,
         AlertKind::GeofenceDwell,
@@ -61,6 +63,7 @@ impl AlertKind {
         AlertKind::DeviceOverspeedEnd,
         AlertKind::IgnitionOn,
         AlertKind::IgnitionOff,
+        AlertKind::DeviceTowed,
     ];
 
     /// Name of the kind in topics and events.
@@ -83,6 +86,7 @@ impl AlertKind {
             AlertKind::DeviceOverspeedEnd => "deviceOverspeedEnd",
             AlertKind::IgnitionOn => "ignitionOn",
             AlertKind::IgnitionOff => "ignitionOff",
+            AlertKind::DeviceTowed => "deviceTowed",
         }
     }
 }

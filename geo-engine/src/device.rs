@@ -14,6 +14,8 @@ use crate::bytes::{ByteReader, ByteWriter};
 use crate::distance::distance_m;
 use crate::driving::Driving;
 use crate::fix::Fix;
+use crate::halt::Halt;
+use crate::motor::Motor;
 use crate::movement::{Stop, TimedPoint};
 use crate::overspeed::Overspeed;
 use crate::presence::Presence;
@@ -47,6 +49,8 @@ const VERSION_TOLD: u8 = 7;
 const VERSION_UNPLACED: u8 = 8;
 /// A device with notes. They come first, and the state of any other version follows.
 const VERSION_NOTES: u8 = 9;
+/// A device with a halt or a known motor. Both follow the notes, and precede the other versions.
+const VERSION_TRAVEL: u8 = 10;
 
 /// The reason why bytes are no valid device state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,6 +71,8 @@ pub(crate) struct TrackedDevice {
     /// The last reported position.
     pub(crate) reported: TimedPoint,
     pub(crate) stop: Stop,
+    pub(crate) halt: Option<Halt>,
+    pub(crate) motor: Motor,
     /// Sum of the distances between accepted fixes, in metres.
     pub(crate) odometer_m: f64,
     /// Number of accepted fixes since the last reported one.
@@ -117,6 +123,8 @@ impl TrackedDevice {
             last: fix.clone(),
             reported: TimedPoint::of(fix),
             stop: Stop::new(fix),
+            halt: None,
+            motor: Motor::Unknown,
             odometer_m: 0.0,
             suppressed: 0,
             ignition: None,
@@ -202,6 +210,7 @@ impl TrackedDevice {
             writer.u8(VERSION_NOTES);
             writer.bytes(&self.notes);
         }
+        self.write_travel(&mut writer);
         if self.has_told() {
             writer.u8(VERSION_TOLD);
             writer.u64(self.moves);
@@ -248,6 +257,18 @@ impl TrackedDevice {
         self.recent.ids.iter().for_each(|id| writer.u32(*id));
         self.presence.write(&mut writer);
         writer.finish()
+    }
+
+    fn has_travel(&self) -> bool {
+        self.halt.is_some() || self.motor != Motor::Unknown
+    }
+
+    fn write_travel(&self, writer: &mut ByteWriter) {
+        if self.has_travel() {
+            writer.u8(VERSION_TRAVEL);
+            writer.option(self.halt, |writer, halt| halt.write(writer));
+            self.motor.write(writer);
+        }
     }
 
     fn write_visits(&self, writer: &mut ByteWriter) {
@@ -300,6 +321,22 @@ impl TrackedDevice {
     }
 
     fn from_bytes_without_notes(bytes: &[u8]) -> Result<Self, StateError> {
+        let Some((&VERSION_TRAVEL, rest)) = bytes.split_first() else {
+            return Self::from_bytes_without_travel(bytes);
+        };
+        let mut reader = ByteReader::new(rest);
+        let device = TrackedDevice {
+            halt: reader.option(Halt::read).ok_or(StateError::Malformed)?,
+            motor: Motor::read(&mut reader).ok_or(StateError::Malformed)?,
+            ..Self::from_bytes_without_travel(reader.rest())?
+        };
+        device
+            .has_travel()
+            .then_some(device)
+            .ok_or(StateError::Malformed)
+    }
+
+    fn from_bytes_without_travel(bytes: &[u8]) -> Result<Self, StateError> {
         let Some((version, bytes)) = bytes.split_first() else {
             return Err(StateError::Malformed);
         };
@@ -387,6 +424,8 @@ impl TrackedDevice {
                 anchor: reader.moment()?,
                 stopped: reader.bool()?,
             },
+            halt: None,
+            motor: Motor::Unknown,
             odometer_m: reader.f64()?,
             suppressed: reader.u64()?,
             ignition: reader.option(ByteReader::bool)?,

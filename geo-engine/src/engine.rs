@@ -17,6 +17,7 @@ mod remark;
 mod report;
 mod review;
 mod silence;
+mod travel;
 mod view;
 
 use std::collections::BTreeMap;
@@ -36,6 +37,7 @@ pub use remark::Remark;
 pub use report::{Class, ForwardedPosition};
 pub use silence::Elapsed;
 use silence::Steps;
+pub use travel::Travel;
 pub use view::DeviceView;
 
 use crate::coordinate::Coordinate;
@@ -114,6 +116,8 @@ pub struct GeoEngine {
     fence_change: Option<PendingFenceChange>,
     /// See [`GeoEngine::report_every_exit`].
     reports_every_exit: bool,
+    /// See [`GeoEngine::infer_unseen`].
+    infers_unseen: bool,
 }
 
 impl GeoEngine {
@@ -137,6 +141,7 @@ impl GeoEngine {
             proximity: None,
             fence_change: None,
             reports_every_exit: false,
+            infers_unseen: false,
         }
     }
 
@@ -170,9 +175,10 @@ impl GeoEngine {
 
     /// Changes the fences. The visits of a device are updated at its next fix.
     pub fn set_fences(&mut self, fences: Arc<FenceIndex>) {
+        let has_new_hours = self.infers_unseen && fences.has_other_schedules_than(&self.fences);
         self.fences = fences;
         self.generation += 1;
-        self.note_steps(|device| !device.visits.is_empty());
+        self.note_steps(|device| has_new_hours || !device.visits.is_empty());
     }
 
     /// Whether the next fixes end each visit with an alert. Otherwise a visit ends without one if

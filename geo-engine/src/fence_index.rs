@@ -257,6 +257,19 @@ impl FenceIndex {
         self.has_schedules
     }
 
+    /// Whether a fence with weekly hours is new or changed since `before`.
+    pub(crate) fn has_other_schedules_than(&self, before: &FenceIndex) -> bool {
+        let is_known = |fence: &Arc<Fence>| {
+            before
+                .get(&fence.id)
+                .is_some_and(|known| Arc::ptr_eq(known, fence))
+        };
+        self.has_schedules
+            && self
+                .iter()
+                .any(|fence| fence.schedule.is_some() && !is_known(fence))
+    }
+
     /// The longest way on which a device can pass a fence between two fixes, in metres.
     pub(crate) fn longest_way_m(&self) -> f64 {
         self.longest_way_m

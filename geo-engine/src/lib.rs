@@ -35,8 +35,10 @@ mod fix;
 mod geojson;
 mod glob;
 mod group_members;
+mod halt;
 mod json_members;
 mod kml;
+mod motor;
 mod movement;
 mod overspeed;
 mod passage;
@@ -70,7 +72,7 @@ pub use distance::{EARTH_RADIUS_M, distance_m};
 pub use driving::DrivingRules;
 pub use engine::{
     Absence, Class, DeviceRecord, DeviceView, Elapsed, ForwardedPosition, GeoEngine,
-    HandoverTarget, Observation, Remark, Residence, Verdict,
+    HandoverTarget, Observation, Remark, Residence, Travel, Verdict,
 };
 pub use fence::Fence;
 pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};
@@ -88,6 +90,7 @@ pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRul
 pub use polygon::Polygon;
 pub use position_cache::{Area, AreaPage, Located, PositionCache};
 pub use presence::{FixConnection, PresenceRules, PresenceStatus};
+pub use receiver::is_standing;
 pub use remembered::{IdPage, PAGES_MAX, alarm_id, position_id};
 pub use ring::{
     EDGE_PAIRS_MAX, Edge, RING_VERTICES_MAX, Ring, RingError, TooEntangled, first_crossing,

@@ -23,7 +23,8 @@ pub(crate) enum Shift {
 }
 
 /// Whether the device says that it stands still.
-pub(crate) fn is_standing(fix: &Fix) -> bool {
+#[must_use]
+pub fn is_standing(fix: &Fix) -> bool {
     match fix.speed_mps {
         Some(speed_mps) => speed_mps < STANDING_MPS,
         None => fix.ignition == Some(false),

@@ -497,6 +497,7 @@ fn settings(replication: usize) -> SharedSettings {
             history: Some(meridian_shard::history::DEFAULT_RULES),
             devices_by_region: false,
             devices_by_tenant: false,
+            infers_unseen: false,
             driving: None,
         },
         inputs: vec![input("gps/{region}/{device}/position")],

@@ -311,7 +311,10 @@ impl RegionShards {
     /// Whether the log of `shard` has the settings of the cluster.
     pub(super) fn has_settings(&self, shard: &Shard) -> bool {
         let logged = *shard.outline().settings();
-        logged == self.placer.agreed.settings().in_log()
+        let mut wanted = self.placer.agreed.settings().in_log();
+        // It follows the format of the log, and is in no configuration.
+        wanted.infers_unseen = logged.infers_unseen;
+        logged == wanted
     }
 
     /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.

@@ -144,6 +144,7 @@ impl GeoConfig {
             devices_by_region: self.device_scope == DeviceScope::Region,
             // A fact of the cluster switches it on.
             devices_by_tenant: false,
+            infers_unseen: false,
             driving: has_rules.then(|| log::DrivingRules {
                 speed_limit_mps: self.speed_limit,
                 speeding_ms: ms(self.speed_limit_after),

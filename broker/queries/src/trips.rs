@@ -1,16 +1,17 @@
 //! The trips of a device: its ways between two stops.
 //!
 //! `history ─► steps ─► **trips**`. A trip begins with the alert `deviceMoving`. It ends where
-//! and when the device arrived, which `deviceStopped` reports five minutes later.
+//! and when the device arrived, which `deviceStopped` reports five minutes later. A part on
+//! which the device was carried is a trip of its own.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use meridian_auth::Scope;
-use meridian_geo_engine::{AlertKind, Coordinate, STOP_RADIUS_M, distance_m};
+use meridian_geo_engine::{AlertKind, Coordinate, STOP_AFTER_MS, STOP_RADIUS_M, distance_m};
 use meridian_node::node::Node;
 use meridian_proto::v1;
-use meridian_shard::history::{DAY_MS, HistoryReader, TrackReader, departure_ms};
+use meridian_shard::history::{DAY_MS, HistoryReader, PointRole, TrackReader, departure_ms};
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -24,9 +25,25 @@ const STOP_REPORTED_MS_MAX: i64 = 3_600_000;
 /// One report or alert of a device.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum TripStep {
-    Reported { at: Moment, odometer_m: f64 },
-    Moving { from: Moment },
-    Stopped { at: Moment },
+    Reported {
+        at: Moment,
+        odometer_m: f64,
+        carried: bool,
+    },
+    Moving {
+        from: Moment,
+    },
+    Stopped {
+        at: Moment,
+    },
+}
+
+/// The way from one report to the next one.
+#[derive(Debug, Clone, Copy)]
+struct TripLeg {
+    to: Moment,
+    way_m: f64,
+    carried: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
@@ -48,6 +65,10 @@ pub struct Trip {
     /// Duration of the stop after the trip; null until the device moves again.
     #[schema(required)]
     pub stop_s: Option<i64>,
+    /// The device has not driven: it was on a ferry, on a tow truck or in a parcel.
+    pub carried: bool,
+    /// The device was silent when it left, so the time of the start is an estimate.
+    pub estimated: bool,
 }
 
 /// The trips of the device with this name that begin in `times`, oldest first. `None` if the
@@ -71,7 +92,7 @@ pub async fn by_name(
         let Some(steps) = events::all(node, *times.start(), pick).await? else {
             return Ok(None);
         };
-        trips(steps.into_iter())
+        trips(steps.into_iter(), None)
     };
     found.sort_by_key(|trip| trip.start.ts);
     found.retain(|trip| trip.start.ts <= until_ms);
@@ -98,7 +119,8 @@ async fn stored_trips(
 ) -> Result<Vec<Trip>, HistoryQueryError> {
     let read = move |history: &HistoryReader<'_>| {
         let of_device = |key: &String| {
-            trips(stored_steps(&history.of_device(key), times.clone(), &is_wanted).into_iter())
+            let steps = stored_steps(&history.of_device(key), times.clone(), &is_wanted);
+            trips(steps.into_iter(), Some(0.0))
         };
         keys.iter().flat_map(of_device).collect()
     };
@@ -125,7 +147,9 @@ fn stored_steps(
     let (mut steps, mut odometer_mm) = (Vec::new(), 0);
     past.reported_hours(since_ms..=end_ms, false, &mut |points| {
         for point in points.iter().filter(|point| is_wanted(&point.region)) {
-            let Some(way_mm) = point.way_mm else { continue };
+            let Some(way_mm) = point.way_mm.filter(|_| point.fix.ts_ms >= since_ms) else {
+                continue;
+            };
             odometer_mm += way_mm;
             let (ts, place) = (point.fix.ts_ms, point.place());
             let at = Moment {
@@ -138,6 +162,7 @@ fn stored_steps(
                 TripStep::Reported {
                     at,
                     odometer_m: odometer_mm as f64 / 1000.0,
+                    carried: point.role == PointRole::Carried,
                 },
             ));
         }
@@ -183,7 +208,14 @@ fn step(
         {
             let at = moment(report.position.as_ref()?);
             let odometer_m = report.odometer_calc_m;
-            Some((at.ts, TripStep::Reported { at, odometer_m }))
+            Some((
+                at.ts,
+                TripStep::Reported {
+                    at,
+                    odometer_m,
+                    carried: false,
+                },
+            ))
         }
         log::event::Body::Alert(alert) if concerns(&alert.device, &alert.region) => {
             alert_step(alert)
@@ -230,20 +262,29 @@ fn moment(position: &v1::Position) -> Moment {
     }
 }
 
-fn trips(steps: impl Iterator<Item = TripStep>) -> Vec<Trip> {
+/// `before_m` is the odometer before the first step, if it is known.
+fn trips(steps: impl Iterator<Item = TripStep>, mut before_m: Option<f64>) -> Vec<Trip> {
     let mut trips: Vec<Trip> = Vec::new();
     // Where the device began to move. Before its first stop, that is its first report.
     let mut start: Option<Moment> = None;
     let mut has_stopped = false;
-    // Since the last stop, with the odometer.
-    let mut reports: Vec<(Moment, f64)> = Vec::new();
+    let mut legs: Vec<TripLeg> = Vec::new();
     for step in steps {
         match step {
-            TripStep::Reported { at, odometer_m } => {
+            TripStep::Reported {
+                at,
+                odometer_m,
+                carried,
+            } => {
                 if !has_stopped {
                     start.get_or_insert(at);
                 }
-                reports.push((at, odometer_m));
+                let way_m = odometer_m - before_m.replace(odometer_m).unwrap_or(odometer_m);
+                legs.push(TripLeg {
+                    to: at,
+                    way_m,
+                    carried,
+                });
             }
             TripStep::Moving { from } => {
                 if let Some(Trip {
@@ -254,36 +295,56 @@ fn trips(steps: impl Iterator<Item = TripStep>) -> Vec<Trip> {
                 {
                     *stop_s = Some((from.ts - end.ts) / 1000);
                 }
-                // The first report on the way comes before this step.
-                let on_the_way = reports.partition_point(|(at, _)| at.ts <= from.ts);
-                reports.drain(..on_the_way.saturating_sub(1));
                 (start, has_stopped) = (Some(from), true);
             }
             TripStep::Stopped { at } => {
-                trips.extend(trip(start.take(), &reports, Some(at)));
+                trips.extend(between_stops(start.take(), &legs, Some(at)));
                 has_stopped = true;
             }
         }
     }
-    trips.extend(trip(start, &reports, None));
+    trips.extend(between_stops(start, &legs, None));
     trips
 }
 
-/// The trip from `start` on; `None` if the device has not left that place.
-fn trip(start: Option<Moment>, reports: &[(Moment, f64)], end: Option<Moment>) -> Option<Trip> {
-    let start = start?;
+/// The driven and the carried trips from `start` on; none if the device has not left that place.
+fn between_stops(start: Option<Moment>, legs: &[TripLeg], end: Option<Moment>) -> Vec<Trip> {
+    let Some(mut from) = start else {
+        return Vec::new();
+    };
     let until_ms = end.map_or(i64::MAX, |end| end.ts);
-    let on_the_way = reports.partition_point(|(at, _)| at.ts <= until_ms);
-    let on_the_way = &reports[..on_the_way];
-    // The odometer of a parked device grows by the errors of its positions.
-    let has_left = |(at, _): &(Moment, f64)| start.distance_m(*at) > STOP_RADIUS_M;
-    let (first, last) = (on_the_way.first()?, on_the_way.last()?);
-    on_the_way.iter().any(has_left).then_some(Trip {
-        start,
-        end,
-        distance_m: ((last.1 - first.1) * 1000.0).round() / 1000.0,
-        stop_s: None,
-    })
+    let legs = &legs[legs.partition_point(|leg| leg.to.ts <= from.ts)..];
+    let legs = &legs[..legs.partition_point(|leg| leg.to.ts <= until_ms)];
+    let mut trips: Vec<Trip> = Vec::new();
+    for run in legs.chunk_by(|one, next| one.carried == next.carried) {
+        let (first, to) = (run[0], run[run.len() - 1].to);
+        let distance_m: f64 = run.iter().map(|leg| leg.way_m).sum();
+        // The odometer of a parked device grows by the errors of its positions.
+        let has_left = |leg: &TripLeg| from.distance_m(leg.to) > STOP_RADIUS_M;
+        match trips.last_mut() {
+            Some(trip) if trip.carried == first.carried => {
+                trip.distance_m += distance_m;
+                trip.end = Some(to);
+            }
+            _ if run.iter().any(has_left) => trips.push(Trip {
+                start: from,
+                end: Some(to),
+                distance_m,
+                stop_s: Some(0),
+                carried: first.carried,
+                estimated: has_left(&first) && first.to.ts - from.ts >= STOP_AFTER_MS,
+            }),
+            _ => {}
+        }
+        from = to;
+    }
+    for trip in &mut trips {
+        trip.distance_m = (trip.distance_m * 1000.0).round() / 1000.0;
+    }
+    if let Some(last) = trips.last_mut() {
+        (last.end, last.stop_s) = (end, None);
+    }
+    trips
 }
 
 #[cfg(test)]
@@ -302,6 +363,7 @@ mod tests {
         TripStep::Reported {
             at: at(minute),
             odometer_m,
+            carried: false,
         }
     }
 
@@ -329,7 +391,7 @@ mod tests {
             TripStep::Moving { from: at(50) },
         ];
         assert_eq!(
-            short(&trips(steps.into_iter())),
+            short(&trips(steps.into_iter(), None)),
             [
                 (0, Some(10), 5_000.0, Some(1_200)),
                 (30, Some(40), 4_000.0, Some(600)),
@@ -346,14 +408,15 @@ mod tests {
                 ..at(0)
             },
             odometer_m: minute as f64 * 12.0,
+            carried: false,
         };
-        assert_eq!(trips((0..1_000).map(jitter)), []);
+        assert_eq!(trips((0..1_000).map(jitter), None), []);
         // The night before a trip does not count for it.
         let morning = [
             TripStep::Moving { from: at(999) },
             reported(1_010, 13_000.0),
         ];
-        let found = trips((0..1_000).map(jitter).chain(morning));
+        let found = trips((0..1_000).map(jitter).chain(morning), None);
         assert_eq!(short(&found), [(999, None, 13_000.0 - 999.0 * 12.0, None)]);
     }
 }

@@ -9,6 +9,7 @@ pub(crate) fn judging_engine(settings: &log::Settings) -> GeoEngine {
     let mut engine = GeoEngine::new(engine_settings(settings));
     engine.set_driving_rules(driving_rules(settings));
     engine.count_every_message(stop_rules(settings));
+    engine.infer_unseen(settings.infers_unseen);
     engine
 }
 

@@ -3,6 +3,7 @@
 mod any_order;
 mod archive;
 mod cases;
+mod travel;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,6 +66,7 @@ impl Fleet {
             max_future_ms: i64::MAX,
             stops: Some(log::StopRules { radius_m, after_ms }),
             history,
+            infers_unseen: true,
             ..*self.shards[0].state.settings()
         };
         for at in 0..2 {

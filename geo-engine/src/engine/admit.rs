@@ -106,18 +106,18 @@ impl GeoEngine {
             Shift::Within => Cow::Owned(receiver::at_last_place(last, fix)),
             Shift::Refined => return Verdict::Log,
         };
-        let fix = &*judged;
-        let (step_m, elapsed_ms) = TrackedDevice::step(last, fix);
-        if self.settings.is_outlier(step_m, elapsed_ms) {
+        let (sent, fix) = (fix, &*judged);
+        let Some(step) = self.step_to(state, last, fix) else {
             return or_log(Verdict::Reject(RejectReason::Outlier));
-        }
+        };
         let subject = VisitDevice::of(device, region, fix.ts_ms);
-        let speed_mps = speed_mps(fix, step_m, elapsed_ms);
+        let (step_m, stops) = (step.length_m, self.stop_rules.unwrap_or_default());
         let from_m = |at: Coordinate| match at == last.at {
             true => step_m,
             false => distance_m(at, fix.at),
         };
-        if self.changes(tracked, subject, (fix, speed_mps), from_m)
+        if self.changes(tracked, subject, (fix, step.driven_mps(fix)), from_m)
+            || self.infers_unseen && state.changes_travel(sent, step, stops)
             || !passage::passed(&self.fences, subject, last, fix).is_empty()
         {
             return Verdict::Log;
@@ -182,9 +182,4 @@ impl GeoEngine {
 pub(super) fn has_news(state: &TrackedDevice, fix: &Fix) -> bool {
     fix.alarm.as_deref() != state.alarm.as_deref()
         || (fix.ignition.is_some() && fix.ignition != state.ignition)
-}
-
-/// The speed from the device, or else the average speed since its last fix.
-fn speed_mps(fix: &Fix, step_m: f64, elapsed_ms: i64) -> Option<f64> {
-    fix.speed_mps.or(Some(step_m * 1_000.0 / elapsed_ms as f64))
 }

@@ -2,6 +2,7 @@
 
 use super::admit::has_news;
 use super::report::{Class, ForwardedPosition};
+use super::travel::{FixStep, Travel};
 use super::{Elapsed, GeoEngine, Remark, Tracked};
 use crate::alert::{AlertFacts, AlertKind};
 use crate::device::{SilenceTimers, TrackedDevice};
@@ -34,6 +35,8 @@ pub struct Observation {
     pub judged: Option<Fix>,
     /// The distance that the fix adds to the odometer, in metres.
     pub step_m: f64,
+    /// How the device has covered that distance.
+    pub travel: Travel,
     /// The device is at a new place, where a stop would begin with this fix.
     pub may_arrive: bool,
 }
@@ -48,6 +51,7 @@ impl Observation {
             remark: None,
             judged: None,
             step_m: 0.0,
+            travel: Travel::Driven,
             may_arrive: false,
         }
     }
@@ -65,10 +69,13 @@ impl GeoEngine {
         resend: bool,
         now_ms: i64,
     ) -> Observation {
-        if let Some(pending) = pending {
+        if let Some(pending) =
+            pending.filter(|pending| !self.is_needless_jump(device, pending, fix))
+        {
             self.touch(device, pending);
         }
-        let elapsed = self.end_silence(device, fix.ts_ms);
+        let mut elapsed = self.end_silence(device, fix.ts_ms);
+        elapsed.extend(self.catch_up_with_hours(device, fix.ts_ms));
         let observation = self.place(device, region, fix, resend, now_ms);
         let remark = match observation.class {
             Class::Accepted => None,
@@ -103,7 +110,7 @@ impl GeoEngine {
                 None => first,
             };
             self.devices.insert(device.into(), Tracked::new(first));
-            return self.accept(device, region, (fix, id), None, now_ms);
+            return self.accept(device, region, (fix, fix, id), None, now_ms);
         };
         let state = &mut tracked.device;
         let is_remembered = match counts_messages {
@@ -138,27 +145,26 @@ impl GeoEngine {
             true => state.judged(fix, self.settings.min_distance_m),
             false => None,
         };
-        let fix = judged.as_ref().unwrap_or(fix);
-        let (step_m, elapsed_ms) = TrackedDevice::step(&state.last, fix);
-        if self.settings.is_outlier(step_m, elapsed_ms) {
+        let (sent, fix) = (fix, judged.as_ref().unwrap_or(fix));
+        let state = &self.devices[device].device;
+        let Some(step) = self.step_to(state, &state.last, fix) else {
             return Observation::nothing(Class::Rejected(RejectReason::Outlier));
-        }
-        let step = Some((step_m, elapsed_ms));
-        let observation = self.accept(device, region, (fix, id), step, now_ms);
+        };
+        let observation = self.accept(device, region, (fix, sent, id), Some(step), now_ms);
         Observation {
             judged,
             ..observation
         }
     }
 
-    /// `id` identifies the fix as the device has sent it. `step` is `None` for the first fix of a
-    /// device.
+    /// `sent` is the fix as the device has sent it, and `id` identifies it. `step` is `None` for
+    /// the first fix of a device.
     fn accept(
         &mut self,
         device: &str,
         region: &str,
-        (fix, id): (&Fix, u32),
-        step: Option<(f64, i64)>,
+        (fix, sent, id): (&Fix, &Fix, u32),
+        step: Option<FixStep>,
         now_ms: i64,
     ) -> Observation {
         let tracked = self.devices.get_mut(device).expect("the fix has a device");
@@ -166,19 +172,23 @@ impl GeoEngine {
         let state = &mut tracked.device;
         let subject = VisitDevice::of(device, region, fix.ts_ms);
         let previous = step.map(|_| state.last.clone());
-        let (step_m, elapsed_ms) = step.unwrap_or((0.0, 0));
-        let speed_calc_mps = step.map(|_| step_m * 1_000.0 / elapsed_ms as f64);
+        let (step_m, elapsed_ms) = step.map_or((0.0, 0), |step| (step.length_m, step.elapsed_ms));
+        let speed_calc_mps = step.map(|step| step.speed_mps);
         let has_news = has_news(state, fix);
         let arrival = visit::FixArrival {
             fix,
-            speed_mps: fix.speed_mps.or(speed_calc_mps),
+            speed_mps: step.map_or(fix.speed_mps, |step| step.driven_mps(fix)),
             previous: previous.as_ref(),
             change: self.fence_change.as_ref(),
             reports_every_exit: self.reports_every_exit,
             silence: None,
         };
         let rules = (&self.driving_rules, self.stop_rules);
+        let stop = (state.stop.anchor, self.stop_rules.unwrap_or_default());
         let mut alerts = advance(state, &self.fences, rules, subject, arrival);
+        if self.infers_unseen {
+            alerts.extend(state.follow_travel(sent, step, stop));
+        }
         alerts.extend(state.mark_online(now_ms));
 
         state.odometer_m += step_m;
@@ -214,6 +224,7 @@ impl GeoEngine {
             report,
             alerts,
             step_m,
+            travel: step.map_or(Travel::Driven, |step| step.travel),
             may_arrive,
             ..Observation::nothing(Class::Accepted)
         }

@@ -95,6 +95,8 @@ impl GeoEngine {
         let judged = TrackedDevice {
             reported: state.reported,
             stop: state.stop,
+            halt: state.halt,
+            motor: state.motor,
             ignition: state.ignition,
             alarm: state.alarm.clone(),
             visits: state.visits.clone(),
@@ -126,6 +128,7 @@ impl GeoEngine {
         }
         state.reported = judged.reported;
         state.stop = judged.stop;
+        (state.halt, state.motor) = (judged.halt, judged.motor);
         state.visits = judged.visits;
         state.driving = state.driving.with_speed_of(judged.driving);
         state.outliers = judged.outliers;

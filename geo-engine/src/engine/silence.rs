@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
 use crate::device::TrackedDevice;
+use crate::fence::Fence;
 use crate::fix::Fix;
 use crate::receiver::is_standing;
 use crate::visit::{self, DeviceSilence, FixArrival, VisitDevice};
@@ -25,9 +26,11 @@ const LOST_AFTER_MS: i64 = 3_600_000;
 /// A device that stays within the distance of a stop for this long is not on the way, in
 /// milliseconds.
 const ARRIVED_AFTER_MS: i64 = 60_000;
-/// The hours of a fence end a visit up to this time after the last position, in milliseconds. The
-/// place of a device that is silent for longer is not known well enough for an alert.
+/// The clock follows the hours of a fence up to this time after the last position, in milliseconds.
+/// A device that is out of use would otherwise give alerts every day.
 const HOURS_COUNT_MS: i64 = 24 * 3_600_000;
+/// The hours of a fence repeat after this time, in milliseconds.
+const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 /// Time after a message in which the clock decides nothing, in milliseconds: the device may just
 /// send several.
 const NEXT_MESSAGE_MS: i64 = 10_000;
@@ -78,7 +81,7 @@ pub struct Elapsed {
 
 impl GeoEngine {
     /// The next change of a device that sends nothing after its last fix.
-    fn next_step(&self, tracked: &Tracked) -> Option<SilenceStep> {
+    fn next_step(&self, name: &str, tracked: &Tracked) -> Option<SilenceStep> {
         self.settings.max_silence_ms?;
         let stops = self.stop_rules?;
         let TrackedDevice {
@@ -91,9 +94,9 @@ impl GeoEngine {
             ts_ms,
             final_ms: (ts_ms + FIX_DECIDES_MS).max(last.ts_ms + silent_ms),
         };
-        let visits_ms = self.next_visits_ms(&tracked.device);
+        let visits_ms = self.next_visits_ms(name, &tracked.device);
         let visits = visits_ms.map(|ts_ms| step(StepKind::Visits, ts_ms, silent_ms));
-        let has_arrived = last.ts_ms - stop.anchor.ts_ms >= ARRIVED_AFTER_MS || is_standing(last);
+        let has_arrived = tracked.device.has_arrived();
         // One position alone is no trip that could end.
         let can_stop = !stop.stopped && (has_arrived || pace.interval_ms > 0);
         let stop = can_stop.then(|| {
@@ -112,16 +115,58 @@ impl GeoEngine {
     }
 
     /// The next time at which the visits of a silent device change.
-    fn next_visits_ms(&self, device: &TrackedDevice) -> Option<i64> {
+    fn next_visits_ms(&self, name: &str, device: &TrackedDevice) -> Option<i64> {
         let (fences, visits, last) = (&self.fences, &device.visits, &device.last);
         let judged_ms = device.pace.judged_ms.max(last.ts_ms);
         let hours_ms = visit::hours_end_ms(fences, visits, judged_ms);
+        let hours_ms = hours_ms.min(self.hours_change_ms(name, device, judged_ms));
         let times = [
             visit::dwell_due_ms(fences, visits, judged_ms),
             visit::confirmed_ms(fences, visits, silence_of(device), judged_ms),
             Some(hours_ms).filter(|ts_ms| *ts_ms <= last.ts_ms + HOURS_COUNT_MS),
         ];
         times.into_iter().flatten().min()
+    }
+
+    /// The first time after `after_ms` at which the hours of a fence around a silent device begin
+    /// or end; `i64::MAX` for never. A device that was on the way is probably elsewhere by then.
+    fn hours_change_ms(&self, name: &str, device: &TrackedDevice, after_ms: i64) -> i64 {
+        let stays = device.stop.stopped || device.has_arrived() || device.pace.interval_ms == 0;
+        if !(self.infers_unseen && self.fences.has_schedules() && stays) {
+            return i64::MAX;
+        }
+        let concerns =
+            |fence: &Fence| fence.schedule.is_some() && fence.concerns(&device.region, name);
+        self.fences
+            .next_change_ms(device.last.at, after_ms, concerns)
+    }
+
+    /// Applies the last change of hours before a fix at `until_ms`, if the clock has ceased to
+    /// follow them. So a vehicle that is taken after a week of sleep still leaves its fence.
+    pub(super) fn catch_up_with_hours(&mut self, name: &str, until_ms: i64) -> Option<Elapsed> {
+        self.settings
+            .max_silence_ms
+            .filter(|_| self.fences.has_schedules())?;
+        let device = &self.devices.get(name)?.device;
+        let ceased_ms = device
+            .pace
+            .judged_ms
+            .max(device.last.ts_ms + HOURS_COUNT_MS);
+        if until_ms <= ceased_ms {
+            return None;
+        }
+        let next = |after_ms: &i64| {
+            Some(self.hours_change_ms(name, device, *after_ms)).filter(|ts_ms| *ts_ms < until_ms)
+        };
+        let ts_ms = std::iter::successors(next(&ceased_ms.max(until_ms - WEEK_MS)), next).last()?;
+        let step = SilenceStep {
+            kind: StepKind::Visits,
+            ts_ms,
+            final_ms: ts_ms,
+        };
+        let elapsed = self.take_step(name, step);
+        self.note_step(name);
+        elapsed.filter(|elapsed| !elapsed.alerts.is_empty())
     }
 
     /// Applies a step to the device. Returns its alerts.
@@ -168,7 +213,7 @@ impl GeoEngine {
         let mut elapsed = Vec::new();
         while elapsed.len() < STEPS_MAX
             && let Some(tracked) = self.devices.get(name)
-            && let Some(step) = self.next_step(tracked)
+            && let Some(step) = self.next_step(name, tracked)
             && step.final_ms < until_ms
         {
             elapsed.extend(self.take_step(name, step));
@@ -216,7 +261,7 @@ impl GeoEngine {
     /// The next step of a device, and its time by the clock of the log.
     fn step_due(&self, name: &str) -> Option<(i64, SilenceStep)> {
         let tracked = self.devices.get(name).filter(|known| !known.is_aside)?;
-        let step = self.next_step(tracked)?;
+        let step = self.next_step(name, tracked)?;
         let heard_ms = tracked.device.presence.last_received_ms().unwrap_or(0);
         let is_stored = heard_ms - tracked.device.last.ts_ms > STORED_AFTER_MS;
         let wait_ms = if is_stored {
@@ -273,6 +318,13 @@ impl GeoEngine {
         }
         self.steps.0.insert((due_ms, name));
         tracked.noted_step_ms = Some(due_ms);
+    }
+}
+
+impl TrackedDevice {
+    /// Whether the last fix shows the device at rest.
+    pub(super) fn has_arrived(&self) -> bool {
+        self.last.ts_ms - self.stop.anchor.ts_ms >= ARRIVED_AFTER_MS || is_standing(&self.last)
     }
 }
 

@@ -33,11 +33,12 @@ pub struct SharedSettings {
 impl SharedSettings {
     /// Returns the settings by which shards judge fixes. Their leaders have checked before, against
     /// the wall clock, whether a fix is in the future. The log's clock may lag behind that one
-    /// after a wrong clock was corrected.
+    /// after a wrong clock was corrected. A leader clears `infers_unseen` before log format 7.
     #[must_use]
     pub fn in_log(&self) -> log::Settings {
         log::Settings {
             max_future_ms: i64::MAX,
+            infers_unseen: true,
             ..self.shards
         }
     }

@@ -36,10 +36,17 @@ pub async fn run(
     while !*stop.borrow() {
         changed.mark_unchanged();
         leads.mark_unchanged();
+        let has_format_7 = match shard.leading.leads() {
+            true => tracking.log_format.may_write(LogVersion::V7).await,
+            // A node that joins may not know all members yet.
+            false => tracking.log_format.has_begun(LogVersion::V7).await,
+        };
+        (tracking.shards.take_refs).fetch_or(has_format_7, Ordering::AcqRel);
         if shard.leading.leads() {
             let mut settings = tracking.agreed.settings().in_log();
             let present = *shard.state.lock().settings();
             settings.devices_by_tenant |= present.devices_by_tenant;
+            settings.infers_unseen = has_format_7 || present.infers_unseen;
             if settings != present {
                 let proposed = shard.propose(log::command::Body::Settings(settings)).await;
                 if let Err(error) = proposed {
@@ -50,16 +57,10 @@ pub async fn run(
                 tracing::debug!(shard = shard.name, %error, "Could not update the fences yet");
             }
         }
-        let takes_refs = match shard.leading.leads() {
-            true => tracking.log_format.may_write(LogVersion::V7).await,
-            // A node that joins may not know all members yet.
-            false => tracking.log_format.has_begun(LogVersion::V7).await,
-        };
-        (tracking.shards.take_refs).fetch_or(takes_refs, Ordering::AcqRel);
         let is_leader = shard.leading.leads();
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL), if is_leader || !takes_refs => {}
+            () = runtime::sleep(POLL_INTERVAL), if is_leader || !has_format_7 => {}
             _ = changed.changed() => {}
             _ = leads.changed() => {}
             _ = stop.changed() => {}

@@ -111,6 +111,9 @@ struct ShownTrip {
     end: Option<ShownMoment>,
     distance_m: f64,
     stop_s: Option<i64>,
+    /// Release 0.3 does not send it.
+    #[serde(default)]
+    carried: bool,
 }
 
 #[derive(Deserialize)]
@@ -256,10 +259,11 @@ fn trips(one: &One, since: Option<&str>) -> CommandResult {
     let answer = one.api.get(&path)?;
     let headings = ["start", "end", "distance", "stop"];
     print_list(&one.api, &answer, headings, |trip: ShownTrip| {
+        let note = if trip.carried { " (carried)" } else { "" };
         cells![
             utc_time(trip.start.ts),
             trip.end.map(|end| utc_time(end.ts)),
-            format!("{:.1} km", trip.distance_m / 1000.0),
+            format!("{:.1} km{note}", trip.distance_m / 1000.0),
             trip.stop_s.and_then(duration)
         ]
     })

@@ -53,7 +53,7 @@ pub(super) fn encode(points: &[TrackPoint], moves: u64) -> Vec<u8> {
     column(&|point| point.fix.ts_ms);
     column(&|point| point.fix.at.lat_e7().into());
     column(&|point| point.fix.at.lon_e7().into());
-    column(&|point| point.role as i64);
+    column(&|point| point.role.number());
     column(&flags);
     column(&|point| i64::from(point.place().lat_e7()) - i64::from(point.fix.at.lat_e7()));
     column(&|point| i64::from(point.place().lon_e7()) - i64::from(point.fix.at.lon_e7()));

@@ -7,7 +7,7 @@ use meridian_proto::v1;
 
 /// The kinds of alerts that follow from the positions of one device. The others tell about its
 /// connection, about another device, or come from messages that need no position.
-const CORRECTABLE: [AlertKind; 8] = [
+const CORRECTABLE: [AlertKind; 9] = [
     AlertKind::GeofenceEnter,
     AlertKind::GeofenceExit,
     AlertKind::GeofenceDwell,
@@ -16,6 +16,7 @@ const CORRECTABLE: [AlertKind; 8] = [
     AlertKind::DeviceOverspeedEnd,
     AlertKind::DeviceMoving,
     AlertKind::DeviceStopped,
+    AlertKind::DeviceTowed,
 ];
 
 pub(super) fn is_correctable(alert: &v1::Alert) -> bool {

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use meridian_geo_engine::{AlertKind, DeviceRecord, device_name, distance_m};
+use meridian_geo_engine::{AlertKind, DeviceRecord, device_name};
 use meridian_proto::v1;
 
 use super::boxes::part_extents;
 use super::corrections::{cause_of, is_by_fence_change};
+use super::driven::{Driven, overlap_ms};
 use super::keys::{DAY_MS, HOUR_MS};
 use super::periods::{SHORTEST_PERIOD_MS, revised, seconds, voided};
 use super::point::{PointRole, TrackPoint};
@@ -19,8 +20,6 @@ use super::reader::{HistoryReader, ShardRows, TrackReader};
 use super::track::{self, STEP_MS_MAX};
 use crate::log;
 
-/// A device moves between two positions if its average speed reaches this, in metres per second.
-const MOVING_MPS: f64 = 0.5;
 /// One command closes at most this time of a device.
 const CLOSED_MS_MAX: i64 = DAY_MS;
 
@@ -142,28 +141,9 @@ fn of_period(points: &[TrackPoint], period: &Range<i64>) -> Option<log::PeriodRo
     let next = points.partition_point(|point| point.fix.ts_ms < period.end);
     let known = &points[first.saturating_sub(1)..next];
     let heard = known.last()?;
-    let (mut way_m, mut moving_ms) = (0.0, 0);
-    let reported = points[first..next]
-        .iter()
-        .filter_map(|point| point.fix.speed_mps);
-    let mut speed_max_mps = reported.fold(0.0, f64::max);
-    for step in points[first.saturating_sub(1)..points.len().min(next + 1)].windows(2) {
-        let (from, to) = (&step[0], &step[1]);
-        if to.role != PointRole::Step {
-            continue;
-        }
-        let times = from.fix.ts_ms.max(to.fix.ts_ms - STEP_MS_MAX)..to.fix.ts_ms;
-        let (step_m, step_ms) = (
-            distance_m(from.place(), to.place()),
-            times.end - times.start,
-        );
-        let speed_mps = step_m * 1_000.0 / step_ms.max(1) as f64;
-        let inside_ms = overlap_ms(&times, period);
-        way_m += speed_mps * inside_ms as f64 / 1_000.0;
-        moving_ms += inside_ms * i64::from(speed_mps >= MOVING_MPS);
-        if to.fix.speed_mps.is_none() && period.contains(&times.end) {
-            speed_max_mps = speed_max_mps.max(speed_mps);
-        }
+    let mut driven = Driven::default();
+    for at in first..points.len().min(next + 1) {
+        driven.add(points[..at].last(), &points[at], period);
     }
     let mut extent = None;
     for point in known {
@@ -175,10 +155,10 @@ fn of_period(points: &[TrackPoint], period: &Range<i64>) -> Option<log::PeriodRo
         region: heard.region.to_string(),
         starts_ms: period.start,
         ends_ms: period.end,
-        distance_m: Some(rounded(way_m)),
-        moving_s: Some(seconds(moving_ms)),
-        stopped_s: Some(known_s - seconds(moving_ms)),
-        speed_max_mps: Some(rounded(speed_max_mps)),
+        distance_m: Some(rounded(driven.distance_m)),
+        moving_s: Some(seconds(driven.moving_ms)),
+        stopped_s: Some(known_s - seconds(driven.moving_ms)),
+        speed_max_mps: Some(rounded(driven.speed_max_mps)),
         heard_until_ms: Some(heard.fix.ts_ms),
         ..Default::default()
     };
@@ -251,8 +231,4 @@ fn stays_in(
         }
     };
     stays.into_iter().map(named).collect()
-}
-
-fn overlap_ms(one: &Range<i64>, other: &Range<i64>) -> i64 {
-    (one.end.min(other.end) - one.start.max(other.start)).max(0)
 }

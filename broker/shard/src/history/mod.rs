@@ -11,6 +11,7 @@ mod block;
 pub(crate) mod boxes;
 mod corrections;
 pub(crate) mod days;
+mod driven;
 mod erasure;
 mod figures;
 mod import;
@@ -27,6 +28,7 @@ pub(crate) mod way;
 
 pub use archive::{ArchiveWork, ArchivedRows, ChunkSource};
 pub use days::HistoryDays;
+pub use driven::Driven;
 pub use figures::closable_ms;
 pub use import::EventImport;
 pub use keys::{DAY_MS, EventPlace, HOUR_MS};

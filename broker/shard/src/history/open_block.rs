@@ -133,7 +133,7 @@ fn words_of(point: &TrackPoint) -> PointWords {
     words[FLAGS] = block::flags(point)
         + HAS_ALARM * i64::from(fix.alarm.is_some())
         + HAS_ATTRS * i64::from(fix.attrs.is_some());
-    words[ROLE] = point.role as i64;
+    words[ROLE] = point.role.number();
     words[IGNITION] = fix.ignition.map_or(0, |is_on| 1 + i64::from(is_on));
     words[REVISION] = point.fences_revision.cast_signed();
     for (at, of) in block::FRACTIONS.iter().enumerate() {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use meridian_geo_engine::{Coordinate, Fix, device_name};
+use meridian_geo_engine::{Coordinate, Fix, Travel, device_name};
 use meridian_proto::v1;
 
+use super::way::WayStep;
 use crate::convert::position_from_fix;
 use crate::event::event_id;
 
@@ -33,8 +34,12 @@ pub struct TrackPoint {
 pub enum PointRole {
     /// Accepted. The device has travelled there from the point before.
     Step,
+    /// Accepted. The device has not driven since the point before: any distance was carried.
+    Carried,
     /// Accepted, without a distance: the place before was wrong.
     Jump,
+    /// An old place, which the device has repeated while it moved on.
+    Stale,
     /// Too far from the point before.
     Outlier,
     /// Late, and not judged yet.
@@ -47,18 +52,26 @@ pub enum PointRole {
 
 impl PointRole {
     /// By the number that blocks store.
-    pub(super) const ALL: [PointRole; 6] = [
+    pub(super) const ALL: [PointRole; 8] = [
         PointRole::Step,
         PointRole::Jump,
         PointRole::Outlier,
         PointRole::Waiting,
         PointRole::Ignored,
         PointRole::Repeated,
+        PointRole::Carried,
+        PointRole::Stale,
     ];
 
-    /// The role of an accepted fix that has added `step_m` to the odometer.
-    pub(crate) fn of_step(before: Option<Coordinate>, place: Coordinate, step_m: f64) -> Self {
-        match step_m > 0.0 || before == Some(place) {
+    /// The number that blocks store.
+    pub(super) fn number(self) -> i64 {
+        Self::ALL.iter().take_while(|role| **role != self).count() as i64
+    }
+
+    /// The role of an accepted fix.
+    pub(crate) fn of_step(before: Option<Coordinate>, place: Coordinate, step: WayStep) -> Self {
+        match step.step_m > 0.0 || before == Some(place) {
+            true if step.travel == Travel::Carried => PointRole::Carried,
             true => PointRole::Step,
             false => PointRole::Jump,
         }
@@ -67,7 +80,7 @@ impl PointRole {
     /// Whether the device counts as having been there.
     #[must_use]
     pub fn is_accepted(self) -> bool {
-        matches!(self, PointRole::Step | PointRole::Jump)
+        matches!(self, PointRole::Step | PointRole::Carried | PointRole::Jump)
     }
 }
 

@@ -56,7 +56,7 @@ struct TrackPiece {
     before: Vec<Vec<TrackPoint>>,
     /// The same points, as they are now.
     points: Vec<TrackPoint>,
-    /// Time of the last accepted point before the late ones.
+    /// Time of the last accepted point whose results the late ones cannot change.
     unchanged_until_ms: i64,
     end: PieceEnd,
 }
@@ -161,7 +161,6 @@ fn judge(
     let (mut before, mut points) = (Vec::new(), Vec::new());
     let (mut unchanged_until_ms, mut end) = (None, None);
     let mut attrs_bytes = 0;
-    let last_ms = |replay: &TrackReplay<'_>| replay.last.map_or(i64::MIN, |last| last.ts_ms);
     past.whole_hours(from_ms..=i64::MAX, false, &mut |hour| {
         for point in &hour {
             attrs_bytes += point.fix.attrs.as_ref().map_or(0, String::len);
@@ -170,7 +169,7 @@ fn judge(
                 continue;
             }
             if point.fix.ts_ms >= late.first_ms {
-                unchanged_until_ms.get_or_insert(last_ms(replay));
+                unchanged_until_ms.get_or_insert_with(|| replay.settled_ms());
             }
             let known = replay.checkpoints.len();
             replay.judge_last(&mut points);
@@ -190,7 +189,7 @@ fn judge(
     (points.len() <= READ_MAX).then(|| TrackPiece {
         before,
         points,
-        unchanged_until_ms: unchanged_until_ms.unwrap_or(last_ms(replay)),
+        unchanged_until_ms: unchanged_until_ms.unwrap_or_else(|| replay.settled_ms()),
         end: end.unwrap_or(PieceEnd::Newest),
     })
 }

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use meridian_geo_engine::{
-    AlertFacts, Class, Elapsed, FenceIndex, FenceName, Fix, GeoEngine, PendingFenceChange,
-    RejectReason, Suppressed,
+    AlertFacts, AlertKind, Class, Elapsed, FenceIndex, FenceName, Fix, GeoEngine,
+    PendingFenceChange, RejectReason, Suppressed, Travel,
 };
 use meridian_proto::v1;
 
@@ -30,6 +30,11 @@ pub(super) struct TrackReplay<'a> {
     /// The revision of the fences in `engine`.
     revision: u64,
     now_ms: i64,
+    infers_unseen: bool,
+    /// Time of the checkpoint at which the replay has begun.
+    start_ms: i64,
+    /// While a stop may still turn out wrong: the index of its alert, and the way without the stop.
+    doubted_stop: Option<(usize, log::Way)>,
     pub(super) way: log::Way,
     pub(super) last: Option<log::TimedPlace>,
     pub(super) checkpoint_hour: Option<i64>,
@@ -58,6 +63,9 @@ impl<'a> TrackReplay<'a> {
             fences,
             revision: start.fences_revision,
             now_ms,
+            infers_unseen: settings.infers_unseen,
+            start_ms: start.ts_ms,
+            doubted_stop: None,
             way: start.way.unwrap_or_default(),
             checkpoint_hour: has_state.then(|| hour_of(start.ts_ms)),
             alerts: Vec::new(),
@@ -90,9 +98,9 @@ impl<'a> TrackReplay<'a> {
         for part in parts {
             let mut pending = part.pending(None);
             for fix in &part.fixes {
-                let is_it = |point: &&mut TrackPoint| point.fix.repeats(fix);
-                if let Some(point) = points.iter_mut().rfind(is_it) {
-                    self.observe(point, pending.take().as_ref());
+                if let Some(at) = points.iter().rposition(|point| point.fix.repeats(fix)) {
+                    let (earlier, rest) = points.split_at_mut(at);
+                    self.observe(earlier, &mut rest[0], pending.take().as_ref());
                 }
             }
         }
@@ -101,10 +109,17 @@ impl<'a> TrackReplay<'a> {
         }
     }
 
-    fn observe(&mut self, point: &mut TrackPoint, pending: Option<&Suppressed>) {
+    fn observe(
+        &mut self,
+        earlier: &mut [TrackPoint],
+        point: &mut TrackPoint,
+        pending: Option<&Suppressed>,
+    ) {
         let (device, region) = (self.device, Arc::clone(&point.region));
         let is_first = self.last.is_none();
-        let seen = (self.engine).observe(device, &region, &point.fix, pending, false, self.now_ms);
+        let mut seen =
+            (self.engine).observe(device, &region, &point.fix, pending, false, self.now_ms);
+        let step = WayStep::of(&seen);
         self.add_elapsed(seen.elapsed);
         point.judged = seen.judged.as_ref().map(|fix| (fix.at, fix.accuracy_m));
         point.way_mm = None;
@@ -119,15 +134,20 @@ impl<'a> TrackReplay<'a> {
         let here = timed_place(ts_ms, place);
         let before = self.last.replace(here);
         let has_stayed = before.is_some_and(|before| log::TimedPlace { ts_ms, ..before } == here);
-        point.role = PointRole::of_step(has_stayed.then_some(place), place, seen.step_m);
+        point.role = PointRole::of_step(has_stayed.then_some(place), place, step);
         if is_first {
             self.way = way::first(ts_ms);
         }
-        let step = WayStep {
-            step_m: seen.step_m,
-            is_reported: seen.report.is_some(),
-            may_arrive: seen.may_arrive,
-        };
+        if step.travel == Travel::Hidden {
+            self.take_back_halt(earlier);
+            seen.alerts
+                .retain(|alert| alert.kind != AlertKind::DeviceMoving);
+        }
+        let is_repeating = self.engine.is_repeating(device);
+        match &mut self.doubted_stop {
+            Some((_, way)) if is_repeating => _ = way::advance(way, step),
+            doubted => *doubted = None,
+        }
         point.way_mm = way::advance(&mut self.way, step);
         self.add_alerts(
             &region,
@@ -135,7 +155,9 @@ impl<'a> TrackReplay<'a> {
             ts_ms,
             seen.alerts,
         );
-        if step.is_reported && self.checkpoint_hour.replace(hour_of(ts_ms)) != Some(hour_of(ts_ms))
+        if step.is_reported
+            && !is_repeating
+            && self.checkpoint_hour.replace(hour_of(ts_ms)) != Some(hour_of(ts_ms))
         {
             self.checkpoints.push(log::Checkpoint {
                 ts_ms,
@@ -145,6 +167,36 @@ impl<'a> TrackReplay<'a> {
                 is_first,
                 moves: 0,
             });
+        }
+    }
+
+    /// Withdraws the stop at a place that the last of `points` have only repeated, and marks them.
+    fn take_back_halt(&mut self, points: &mut [TrackPoint]) {
+        if let Some((at, way)) = self.doubted_stop.take() {
+            self.alerts.remove(at);
+            self.way = way;
+        }
+        let final_ms = self
+            .checkpoints
+            .last()
+            .map_or(self.start_ms, |last| last.ts_ms);
+        let accepted = points.iter_mut().filter(|point| point.role.is_accepted());
+        let mut accepted = accepted.rev().peekable();
+        while let Some(point) = accepted.next()
+            && point.fix.ts_ms > final_ms
+            && accepted
+                .peek()
+                .is_some_and(|before| before.place() == point.place())
+        {
+            point.role = PointRole::Stale;
+        }
+    }
+
+    /// The time up to which no further point changes a result.
+    pub(super) fn settled_ms(&self) -> i64 {
+        match self.engine.halted_ms(self.device) {
+            Some(halted_ms) => halted_ms.max(self.start_ms),
+            None => self.last.map_or(i64::MIN, |last| last.ts_ms),
         }
     }
 
@@ -194,9 +246,12 @@ impl<'a> TrackReplay<'a> {
 
     fn add_alerts(&mut self, region: &str, fix: &Fix, ts_ms: i64, alerts: Vec<AlertFacts>) {
         for facts in alerts {
+            if facts.kind == AlertKind::DeviceStopped {
+                self.doubted_stop = Some((self.alerts.len(), self.way));
+            }
             let mut alert = alert_of(self.device, region, fix, self.now_ms, facts);
             alert.ts_ms = ts_ms;
-            way::follow(&mut self.way, &mut alert);
+            way::follow(&mut self.way, &mut alert, self.infers_unseen);
             self.alerts.extend(Some(alert).filter(is_correctable));
         }
     }

@@ -99,7 +99,7 @@ impl TrackWriter<'_> {
     /// Adds an accepted point, and gives it its role and its way.
     pub(crate) fn add_accepted(&mut self, mut point: TrackPoint, step: WayStep) {
         let (ts_ms, place, before) = (point.fix.ts_ms, point.place(), self.last());
-        point.role = PointRole::of_step(before.map(|(_, from)| from), place, step.step_m);
+        point.role = PointRole::of_step(before.map(|(_, from)| from), place, step);
         point.way_mm = way::advance(self.track.way.get_or_insert_default(), step);
         self.track.last = Some(timed_place(ts_ms, place));
         let (before_ms, from) = before.unwrap_or((ts_ms, place));

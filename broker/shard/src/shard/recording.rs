@@ -3,7 +3,7 @@
 //! `fixes ─► **recording** ─► track`. Without `Settings.history`, only the events are appended.
 
 use meridian_geo_engine::{
-    AlertKind, Class, Fix, Observation, RejectReason, Suppressed, distance_m,
+    AlertKind, Class, Fix, Observation, RejectReason, Suppressed, Travel, distance_m,
 };
 use meridian_proto::v1;
 use prost::Message as _;
@@ -99,13 +99,14 @@ impl ShardState {
                 self.engine.touch(device, &earlier);
             }
         }
+        let step_to = |point: &TrackPoint| WayStep {
+            step_m: distance_m(std::mem::replace(&mut before, point.place()), point.place()),
+            travel: self.engine.suppressed_travel(device, &point.fix),
+            ..Default::default()
+        };
+        let steps: Vec<WayStep> = points.iter().map(step_to).collect();
         self.with_track(device, writes, |writer| {
-            for point in points {
-                let step = WayStep {
-                    step_m: distance_m(before, point.place()),
-                    ..Default::default()
-                };
-                before = point.place();
+            for (point, step) in points.into_iter().zip(steps) {
                 writer.add_accepted(point, step);
             }
         });
@@ -129,7 +130,7 @@ impl ShardState {
     }
 
     /// Adds a fix to the track of its device. `published` is its event. Returns whether the hour of
-    /// the fix has no checkpoint yet.
+    /// the fix needs a checkpoint.
     pub(super) fn record_fix(
         &mut self,
         (device, region): (&str, &str),
@@ -166,12 +167,10 @@ impl ShardState {
                     .judged
                     .as_ref()
                     .map(|fix| (fix.at, fix.accuracy_m));
-                let step = WayStep {
-                    step_m: observation.step_m,
-                    is_reported: observation.report.is_some(),
-                    may_arrive: observation.may_arrive,
-                };
-                writer.add_accepted(point, step);
+                if observation.travel == Travel::Hidden {
+                    writer.await_repair(fix.ts_ms);
+                }
+                writer.add_accepted(point, WayStep::of(observation));
             }
             Class::Late => writer.add_late(point, last_ms),
             Class::Rejected(RejectReason::Outlier) => writer.add(point),
@@ -185,7 +184,8 @@ impl ShardState {
             add(writer);
             writer.track.checkpoint_hour != Some(hour_of(fix.ts_ms))
         });
-        lacks_checkpoint == Some(true)
+        // A repair must see repeated places together with the fix that ends them.
+        lacks_checkpoint == Some(true) && !self.engine.is_repeating(device)
     }
 
     /// Writes the checkpoint of a fix that is the first reported one of its hour. Comes after the
@@ -222,8 +222,13 @@ impl ShardState {
         alert.event_id = event_id(&self.shard, self.events.next);
         (alert.shard, alert.offset) = (self.shard.clone(), self.events.next);
         if self.settings.history.is_some() {
+            let infers_unseen = self.settings.infers_unseen;
             let moves = self.with_track(device, writes, |writer| {
-                way::follow(writer.track.way.get_or_insert_default(), &mut alert);
+                way::follow(
+                    writer.track.way.get_or_insert_default(),
+                    &mut alert,
+                    infers_unseen,
+                );
                 let changes_stays = [AlertKind::GeofenceEnter, AlertKind::GeofenceExit];
                 if changes_stays
                     .iter()

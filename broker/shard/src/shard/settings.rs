@@ -12,6 +12,7 @@ impl ShardState {
         self.engine.set_proximity(settings.proximity_m);
         self.engine.set_driving_rules(driving_rules(&settings));
         self.engine.count_every_message(stop_rules(&settings));
+        self.engine.infer_unseen(settings.infers_unseen);
         // Without periods, nothing could be divided by their length.
         let history = settings.history.filter(|rules| rules.period_ms > 0);
         self.settings = log::Settings {
@@ -43,6 +44,7 @@ pub(super) fn default_settings() -> log::Settings {
         proximity_m: None,
         devices_by_region: false,
         devices_by_tenant: false,
+        infers_unseen: false,
         driving: None,
         stops: None,
         history: None,

@@ -22,6 +22,8 @@ const AUSTIN: [&str; 3] = ["austin_neighborhoods", "texas", "austin_custom"];
 enum Arrival {
     /// In the order of the file, with its repetitions.
     Recorded,
+    /// In the order of time, in large messages.
+    Batched,
     /// Now and then an hour is stored, and follows the newest position.
     NewestFirst,
     Backwards,
@@ -115,6 +117,7 @@ fn arrange(fixes: &[Fix], arrival: Arrival, random: &mut fastrand::Rng) -> Vec<F
                 .filter(|_| random.bool())
                 .for_each(|hour| hour.rotate_right(1));
         }
+        Arrival::Batched => {}
         Arrival::Backwards => arranged.reverse(),
         Arrival::Random => random.shuffle(&mut arranged),
         Arrival::Troubled => arranged
@@ -219,8 +222,12 @@ fn assert_last_points_are_found(fleet: &Fleet, device: &str) {
 fn send_all(fleet: &mut Fleet, devices: &BTreeMap<String, Vec<Fix>>, arrival: Arrival, seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     for (device, fixes) in devices {
-        for fix in arrange(fixes, arrival, &mut random) {
-            fleet.send(device, &[fix]);
+        let count = match arrival {
+            Arrival::Batched => 100,
+            _ => 1,
+        };
+        for message in arrange(fixes, arrival, &mut random).chunks(count) {
+            fleet.send(device, message);
             let is_known = fleet.shards[fleet.home_of(device)]
                 .state
                 .last_fix(device)
@@ -237,7 +244,16 @@ fn send_all(fleet: &mut Fleet, devices: &BTreeMap<String, Vec<Fix>>, arrival: Ar
 }
 
 fn holds_for(trace: &str, fences: &[&str]) {
-    let (devices, fences) = (read_trace(trace), read_fences(fences));
+    let right = holds_for_devices(trace, &read_trace(trace), &read_fences(fences));
+    assert_eq!(right.corrections(), [] as [&v1::Correction; 0]);
+}
+
+/// Returns the fleet that has got the fixes in the order of their time.
+pub(super) fn holds_for_devices(
+    trace: &str,
+    devices: &BTreeMap<String, Vec<Fix>>,
+    fences: &[(String, String)],
+) -> Fleet {
     let end_ms = devices
         .values()
         .flatten()
@@ -246,7 +262,7 @@ fn holds_for(trace: &str, fences: &[&str]) {
         .unwrap();
     let begin = || {
         let mut fleet = Fleet::new(end_ms + HOUR_MS, Some(lenient()));
-        fleet.put_fences(&fences);
+        fleet.put_fences(fences);
         fleet
     };
     let end = |fleet: &mut Fleet| {
@@ -257,27 +273,27 @@ fn holds_for(trace: &str, fences: &[&str]) {
         fleet.settle();
     };
     let mut right = begin();
-    for (device, fixes) in &devices {
+    for (device, fixes) in devices {
         sorted(fixes)
             .into_iter()
             .for_each(|fix| right.send(device, &[fix]));
     }
     end(&mut right);
-    assert!(right.corrections().is_empty());
     devices
         .keys()
         .for_each(|device| assert_track_has_the_events(&right, device));
-    print_sizes(trace, &right, &devices);
+    print_sizes(trace, &right, devices);
     let arrivals = [
         Arrival::Recorded,
         Arrival::NewestFirst,
         Arrival::Backwards,
         Arrival::Random,
         Arrival::Troubled,
+        Arrival::Batched,
     ];
     for (seed, arrival) in (1..).zip(arrivals.repeat(if is_long() { 2 } else { 1 })) {
         let mut fleet = begin();
-        send_all(&mut fleet, &devices, arrival, seed);
+        send_all(&mut fleet, devices, arrival, seed);
         end(&mut fleet);
         let what = format!("{trace}, {arrival:?}, seed {seed}");
         for device in devices.keys() {
@@ -299,6 +315,7 @@ fn holds_for(trace: &str, fences: &[&str]) {
         }
         println!("{what}: {} corrections", fleet.corrections().len());
     }
+    right
 }
 
 /// Prints the bytes of the blocks for each position, with their keys and before compression.

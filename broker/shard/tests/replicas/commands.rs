@@ -464,6 +464,7 @@ fn settings(counts_messages: bool) -> Body {
         proximity_m: Some(60.0),
         devices_by_region: false,
         devices_by_tenant: false,
+        infers_unseen: counts_messages,
         driving: Some(log::DrivingRules {
             speed_limit_mps: Some(10.0),
             speeding_ms: 2000,

@@ -364,6 +364,7 @@ fn settings(input: &mut Unstructured<'_>) -> Result<log::Settings> {
         proximity_m: maybe(input, |input| Ok(few(input, 200)? as f64))?,
         devices_by_region: bool::arbitrary(input)?,
         devices_by_tenant: false,
+        infers_unseen: true,
         driving: maybe(input, |input| {
             Ok(log::DrivingRules {
                 speed_limit_mps: maybe(input, |input| Ok(few(input, 60)? as f64))?,
