@@ -16,7 +16,7 @@ use crate::timescale::TimescaleSink;
 use crate::webhook::WebhookSink;
 
 /// Object-safe form of [`Sink`], so that the driver can hold a sink of any type.
-pub(crate) trait Driven: Send {
+pub(crate) trait DrivenSink: Send {
     fn open<'a>(&'a mut self, shards: &'a [String]) -> BoxFuture<'a, Result<Cursors, SinkError>>;
 
     fn write<'a>(
@@ -38,7 +38,7 @@ pub(crate) trait Driven: Send {
     fn test(&self) -> BoxFuture<'_, Result<String, SinkError>>;
 }
 
-impl<S: Sink> Driven for S {
+impl<S: Sink> DrivenSink for S {
     fn open<'a>(&'a mut self, shards: &'a [String]) -> BoxFuture<'a, Result<Cursors, SinkError>> {
         Box::pin(Sink::open(self, shards))
     }
@@ -80,7 +80,7 @@ impl<S: Sink> Driven for S {
 pub struct AnySink {
     pub(crate) kind: &'static str,
     scope: DestinationScope,
-    pub(crate) sink: Box<dyn Driven + Sync>,
+    pub(crate) sink: Box<dyn DrivenSink + Sync>,
 }
 
 impl AnySink {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use tokio::sync::watch;
 
-use crate::any::Driven;
+use crate::any::DrivenSink;
 use crate::batch::{Collected, collect};
 use crate::foreign_cursors::ForeignCursors;
 use crate::pipeline_options::PipelineOptions;
@@ -39,7 +39,7 @@ const GROWTH: usize = 8;
 /// Drives one sink; see the module documentation.
 pub(crate) struct Driver<E> {
     pub(crate) name: String,
-    pub(crate) sink: Box<dyn Driven>,
+    pub(crate) sink: Box<dyn DrivenSink>,
     pub(crate) source: Arc<E>,
     pub(crate) options: PipelineOptions,
     pub(crate) status: Arc<Mutex<SinkStatus>>,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::any::{AnySink, Driven};
+use crate::any::{AnySink, DrivenSink};
 use crate::driver::Driver;
 use crate::foreign_cursors::ForeignCursors;
 use crate::pipeline_options::PipelineOptions;
@@ -59,7 +59,7 @@ impl Pipeline {
     fn drive<E: EventSource>(
         name: &str,
         kind: &'static str,
-        sink: Box<dyn Driven>,
+        sink: Box<dyn DrivenSink>,
         source: Arc<E>,
         options: PipelineOptions,
     ) -> Self {

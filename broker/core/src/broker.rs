@@ -102,6 +102,15 @@ pub struct Broker {
     pub tenant_usage: TenantUsage,
 }
 
+/// Whether the positions in a message are judged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Novelty {
+    /// See [`Broker::publish_again`].
+    New { resend: bool },
+    /// See [`Broker::publish_repetition`].
+    Repetition,
+}
+
 impl Broker {
     /// The rights of a client, and the generation of the rules that grant them.
     #[must_use]
@@ -323,11 +332,24 @@ impl Broker {
             true => self.reports(&message).await?,
             false => Vec::new(),
         };
-        self.publish_one(message, resend).await?;
+        self.publish_one(message, Novelty::New { resend }).await?;
         for report in reports {
-            self.publish_one(report, resend).await?;
+            self.publish_one(report, Novelty::New { resend }).await?;
         }
-        // Its flush may have been the first one to a lost directory.
+        self.confirm_stored()
+    }
+
+    /// Publishes a retained message that another broker repeats. Its positions are not judged.
+    ///
+    /// # Errors
+    /// [`CommandRefusal`].
+    pub async fn publish_repetition(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
+        self.publish_one(message, Novelty::Repetition).await?;
+        self.confirm_stored()
+    }
+
+    /// The flush of a message may have been the first one to a lost directory.
+    fn confirm_stored(&self) -> Result<(), CommandRefusal> {
         if self.references.space.is_lost() {
             return Err(CommandRefusal::Unknown);
         }
@@ -346,14 +368,19 @@ impl Broker {
     async fn publish_one(
         &self,
         message: RoutedMessage,
-        resend: bool,
+        novelty: Novelty,
     ) -> Result<(), CommandRefusal> {
+        let resend = novelty != Novelty::New { resend: false };
         let map = self.shards.map_without_hold(&message.topic).await;
         let facts = PublicationFacts {
             // The callers check the rights. Only operators retain messages, and without a quota.
             is_authorized: true,
             is_over_quota: false,
-            input: self.tracking.geo.input(&message.topic),
+            input: self
+                .tracking
+                .geo
+                .input(&message.topic)
+                .filter(|_| novelty != Novelty::Repetition),
             qos: message.qos,
             retain: message.retain,
             is_for_sinks: self.tracking.sink_topics.wants(&message.topic),

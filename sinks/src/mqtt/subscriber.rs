@@ -34,6 +34,13 @@ pub struct SubscriberOptions {
 }
 
 impl SubscriberOptions {
+    /// Whether only messages from the store of the remote broker have the retain flag
+    /// [MQTT-3.3.1-9].
+    #[must_use]
+    pub fn flags_only_stored(&self) -> bool {
+        self.remote.version == Version::V311
+    }
+
     /// Whether a sink that [forwards as](MqttOptions::forwards_as) the same name has sent this
     /// message. No Local cannot tell that, because the sink has other connections.
     #[must_use]
@@ -203,8 +210,16 @@ fn subscription(filter: &TopicFilter, version: Version) -> Subscription {
 fn check_granted(filter: &TopicFilter, suback: &SubAck) -> Result<(), SinkError> {
     let problem = match suback.reasons[..] {
         [ReasonCode::GrantedQoS1] => return Ok(()),
+        [ReasonCode::Success] => {
+            tracing::warn!(
+                %filter,
+                "The other broker of a bridge grants only QoS 0: messages are lost while the \
+                 bridge is not connected; allow QoS 1 there to keep them"
+            );
+            return Ok(());
+        }
         [reason] if reason.is_error() => format!("refused the subscription to {filter}: {reason}"),
-        _ => format!("did not grant QoS 1 for {filter}, which the bridge needs to lose nothing"),
+        _ => format!("granted neither QoS 0 nor QoS 1 for {filter}"),
     };
     Err(SinkError::Blocked(format!("the broker {problem}")))
 }

@@ -15,6 +15,7 @@ use meridian_base::runtime;
 use meridian_config::BridgeConfig;
 use meridian_core::broker::Broker;
 use meridian_core::router::{Owner, RoutedMessage, text};
+use meridian_core::tracking::RetainedTopics;
 use meridian_mqtt::packet::{PacketId, Publish};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -51,6 +52,7 @@ pub(super) struct BridgeIntake<'a> {
     /// By remote topic, the number of its newest waiting message, and a channel that closes when
     /// that message is published.
     newest: HashMap<TopicName, (u64, oneshot::Receiver<()>)>,
+    retained: RetainedTopics,
     arrived: u64,
     /// When the first of the waiting messages became the first.
     progressed_at: Instant,
@@ -65,6 +67,7 @@ impl<'a> BridgeIntake<'a> {
             waiting: FuturesOrdered::new(),
             waiting_bytes: 0,
             newest: HashMap::new(),
+            retained: RetainedTopics::default(),
             arrived: 0,
             progressed_at: runtime::now(),
         }
@@ -104,12 +107,20 @@ impl<'a> BridgeIntake<'a> {
         };
         let (turn, turn_ended) = oneshot::channel::<()>();
         let previous = self.newest.insert(topic, (done.number, turn_ended));
-        let broker = self.broker;
+        let (broker, tracking, resend) = (self.broker, &self.broker.tracking, publish.dup);
+        let may_repeat = message.retain
+            && tracking.reads(&message.topic)
+            && self.retained.is_first(&message.topic);
+        // A stored message that has come live before, without the flag, is not retained here.
+        let is_stored = self.bridge.subscriber.flags_only_stored();
         let published = async move {
             if let Some((_, turn_ended)) = previous {
                 let _closed = turn_ended.await;
             }
-            publish_until_stored(broker, message).await;
+            let is_repetition = may_repeat
+                && (tracking.is_repetition(&message, resend).await
+                    || is_stored && tracking.is_outdated(&message).await);
+            publish_until_stored(broker, message, is_repetition).await;
             drop(turn);
             done
         };
@@ -161,9 +172,14 @@ impl<'a> BridgeIntake<'a> {
     }
 }
 
-async fn publish_until_stored(broker: &Broker, message: RoutedMessage) {
-    // Not every broker sets DUP, so each message may be one that another node has published.
-    while let Err(refusal) = broker.publish_again(message.clone(), true).await {
+async fn publish_until_stored(broker: &Broker, message: RoutedMessage, is_repetition: bool) {
+    loop {
+        let published = match is_repetition {
+            true => broker.publish_repetition(message.clone()).await,
+            // Not every broker sets DUP, so another node may have published each message.
+            false => broker.publish_again(message.clone(), true).await,
+        };
+        let Err(refusal) = published else { return };
         tracing::debug!(topic = %message.topic, %refusal, "A message of a bridge waits");
         runtime::sleep(RETRY_DELAY).await;
     }

@@ -7,6 +7,7 @@
 //!   must go into the log. `parts` cuts messages with thousands of fixes. `publish` serves callers
 //!   that wait for the outcome.
 //! - `reports` makes publishes of the messages about devices that their topics do not name.
+//! - `repetitions` recognises retained positions that a bridge brings again.
 //! - `crossing` moves the state of a device that publishes to another region, and `redirect` sends
 //!   publishes after it. `home` tells whether that may be needed, without all replicas by the
 //!   `places` that the node remembers. `search` finds the `traces` of a device in all shards.
@@ -23,6 +24,7 @@ mod places;
 mod publish;
 mod questions;
 mod redirect;
+mod repetitions;
 mod reports;
 mod review;
 mod search;
@@ -45,6 +47,7 @@ pub use parts::{LargeMessages, may_need_parts};
 pub use places::DevicePlaces;
 pub use questions::register as register_questions;
 pub use redirect::run as run_redirects;
+pub use repetitions::RetainedTopics;
 pub use search::Whereabouts;
 pub use search_batches::SearchBatches;
 pub use settings::run as run_settings;

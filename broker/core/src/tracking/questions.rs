@@ -2,6 +2,7 @@
 
 use meridian_proto::cluster::v1;
 
+use super::repetitions::Repetition;
 use crate::shards::{HeldIds, Question, RetainedUsage, Shard, Shards, WillIds};
 
 /// The position that a shard retains for a device in a region.
@@ -50,6 +51,7 @@ pub fn register(shards: &Shards) {
     let questions = &shards.questions;
     questions.register(LeftPosition);
     questions.register(TopicSeal);
+    questions.register(Repetition);
     questions.register(HeldIds);
     questions.register(WillIds);
     questions.register(RetainedUsage);

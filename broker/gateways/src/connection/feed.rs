@@ -21,11 +21,16 @@ use super::submission::{ShardSubmission, submit};
 /// The outcome of one device's positions.
 type FeedOutcome = oneshot::Receiver<Result<(), CommandRefusal>>;
 
-/// Publishes a message to a feed, and the positions in it.
-pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
+/// Publishes a message to a feed, and the positions in it. `may_repeat`: the message may be one
+/// that a bridge repeats. Such a message comes here also if its topic names its device.
+pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish, may_repeat: bool) {
     let (broker, link) = (publishing.scope.broker, publishing.scope.link);
     let (id, resend) = (publish.packet_id, publish.dup);
     let reports = match allowed_message(&publishing, &publish) {
+        Some(message) if may_repeat && broker.tracking.is_repetition(&message, resend).await => {
+            publishing.publish_waiting(publish, true).await;
+            return;
+        }
         Some(message) => broker.reports(&message).await,
         None => Ok(Vec::new()),
     };
@@ -34,7 +39,7 @@ pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
     };
     let awaited = id.filter(|_| !reports.is_empty());
     publishing.publications.awaited.extend(awaited);
-    if !publishing.publish_waiting(publish).await {
+    if !publishing.publish_waiting(publish, false).await {
         return;
     }
     let mut outcomes = Vec::new();

@@ -534,8 +534,9 @@ impl<S: ClientStream> Connection<S> {
             publications: &mut parts.publications,
             rates: &mut self.limits.rates,
         };
-        if is_feed {
-            return Some(Box::pin(feed::publish(publishing, publish)));
+        let may_repeat = publishing.may_repeat(&publish);
+        if is_feed || may_repeat {
+            return Some(Box::pin(feed::publish(publishing, publish, may_repeat)));
         }
         let later = publishing.try_publish(publish)?;
         Some(Box::pin(publishing.publish_later(later)))

@@ -13,7 +13,7 @@ use meridian_core::shards::{
     CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Shard, Waiter,
 };
 use meridian_core::spans;
-use meridian_core::tracking::may_need_parts;
+use meridian_core::tracking::{RetainedTopics, may_need_parts};
 use meridian_mqtt::packet::{PacketId, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Matched, Session};
@@ -42,6 +42,7 @@ pub(super) struct ClientPublications {
     pub(super) devices: Option<Box<ConnectionDevices>>,
     /// Messages to feeds of which either the message or the positions are not in the log yet.
     pub(super) awaited: Vec<PacketId>,
+    retained: Option<Box<RetainedTopics>>,
     frequency: PublishFrequency,
 }
 
@@ -105,6 +106,8 @@ pub(super) struct ReceivedPublication {
     publication: Publication,
     is_authorized: bool,
     is_for_sinks: bool,
+    /// A bridge repeats the message, so its positions are not judged.
+    is_repetition: bool,
 }
 
 /// Returns the exactly-once id of a QoS 2 publication of a persistent session. It contains the
@@ -140,6 +143,20 @@ pub(super) struct Publishing<'a> {
 }
 
 impl Publishing<'_> {
+    /// Whether a publication may be a retained position that a bridge repeats.
+    pub(super) fn may_repeat(&mut self, publish: &Publish) -> bool {
+        publish.topic.as_ref().is_some_and(|topic| {
+            publish.retain
+                && self.scope.broker.tracking.reads(topic)
+                && self.scope.context.rights.may_publish(topic)
+                && self
+                    .publications
+                    .retained
+                    .get_or_insert_default()
+                    .is_first(topic)
+        })
+    }
+
     /// Handles a publication if it can go at once. Returns it otherwise.
     pub(super) fn try_publish(&mut self, publish: Publish) -> Option<Later> {
         let map = self.scope.broker.shards.map();
@@ -147,7 +164,7 @@ impl Publishing<'_> {
         if publish.topic.as_ref().is_some_and(is_held) {
             return Some(Later::Held(publish));
         }
-        let received = self.receive(publish)?;
+        let received = self.receive(publish, false)?;
         let Some(of_shards) = self.look_up(&received) else {
             return Some(Later::Undecided(Box::new(received)));
         };
@@ -160,7 +177,7 @@ impl Publishing<'_> {
         match later {
             Later::Full(map, submission) => submit_by(self.scope.broker, map, submission).await,
             Later::Held(publish) => {
-                self.publish_waiting(publish).await;
+                self.publish_waiting(publish, false).await;
             }
             Later::Undecided(received) => {
                 self.publish_with_questions(*received).await;
@@ -170,13 +187,13 @@ impl Publishing<'_> {
 
     /// Handles a publication as soon as it can go. Returns false if the connection ends, because a
     /// shard has not answered.
-    pub(super) async fn publish_waiting(&mut self, publish: Publish) -> bool {
+    pub(super) async fn publish_waiting(&mut self, publish: Publish, is_repetition: bool) -> bool {
         let broker = self.scope.broker;
         let map = match &publish.topic {
             Some(topic) => broker.shards.map_without_hold(topic).await,
             None => return true,
         };
-        let Some(received) = self.receive(publish) else {
+        let Some(received) = self.receive(publish, is_repetition) else {
             return true;
         };
         let Some(of_shards) = self.look_up(&received) else {
@@ -206,7 +223,11 @@ impl Publishing<'_> {
     }
 
     /// Counts and traces a publication, and checks the rights of its client.
-    fn receive(&mut self, mut publish: Publish) -> Option<ReceivedPublication> {
+    fn receive(
+        &mut self,
+        mut publish: Publish,
+        is_repetition: bool,
+    ) -> Option<ReceivedPublication> {
         let begun = spans::begin();
         let (broker, link) = (self.scope.broker, self.scope.link);
         let topic = publish.topic.take()?;
@@ -231,6 +252,7 @@ impl Publishing<'_> {
             publication,
             is_authorized,
             is_for_sinks,
+            is_repetition,
         })
     }
 
@@ -257,7 +279,11 @@ impl Publishing<'_> {
         let facts = PublicationFacts {
             is_authorized: received.is_authorized,
             is_over_quota,
-            input: broker.tracking.geo.input(&message.topic),
+            input: broker
+                .tracking
+                .geo
+                .input(&message.topic)
+                .filter(|_| !received.is_repetition),
             qos: message.qos,
             retain: message.retain,
             is_for_sinks,
