@@ -66,7 +66,7 @@ async function readMessage(topic: string, signal: AbortSignal) {
 }
 
 function Message({ topic, onClose }: { topic: string; onClose: () => void }) {
-  const { t, format } = useWords();
+  const { format } = useWords();
   const { data, error } = useRead({
     queryKey: ['retained', topic],
     queryFn: ({ signal }) => readMessage(topic, signal),

@@ -54,11 +54,11 @@ export function Nodes({ cluster, onAsk }: Props) {
 }
 
 function NodeRow({ node, cluster, onAsk }: Props & { node: Node }) {
-  const { t, format, language } = useWords();
+  const { t, format, locale } = useWords();
   const { uptime_s: uptime, disk, connections, copies, replicas } = node;
   const work = cluster.load.nodes.find(({ id }) => id === node.id)?.work_percent ?? null;
   const oneDigit = { minimumFractionDigits: 1, maximumFractionDigits: 1 };
-  const factor = work === null ? null : (work / 100).toLocaleString(language, oneDigit);
+  const factor = work === null ? null : (work / 100).toLocaleString(locale, oneDigit);
   const led = cluster.shards.filter((shard) => shard.leader === node.id);
   return (
     <tr className={node.up ? '' : 'bad'}>
