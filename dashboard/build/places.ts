@@ -2,7 +2,7 @@
 
 import { createRequire } from 'node:module';
 
-import type { Places } from '../src/map/base.ts';
+import type { Places } from '../src/geo/towns.ts';
 
 /** Smaller places are left out, except capitals. */
 const POPULATION_MIN = 5000;

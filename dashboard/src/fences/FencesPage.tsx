@@ -10,6 +10,7 @@ import { Icon } from '../ui/Icon';
 import { SearchField } from '../ui/SearchField';
 import { VirtualList } from '../ui/VirtualList';
 import { useValue } from '../ui/observable';
+import { searchable } from '../ui/searchable';
 import { FenceEditor } from './FenceEditor';
 import { FileImport } from './FileImport';
 import { type Draft, type Shape, draftOf, idOf, nameOf, newDraft, shapeOf } from './draft';
@@ -103,9 +104,9 @@ function FenceList({ isMissing, missing }: { isMissing: boolean; missing: string
   const mayEdit = useMay('dispatcher');
   const [text, setText] = useState('');
   const counts = useCounts();
-  const wanted = text.trim().toLowerCase();
+  const wanted = searchable(text.trim());
   const found = fences.filter((fence) =>
-    `${nameOf(fence)} ${idOf(fence)}`.toLowerCase().includes(wanted),
+    searchable(`${nameOf(fence)} ${idOf(fence)}`).includes(wanted),
   );
   return (
     <>

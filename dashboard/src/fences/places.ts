@@ -1,11 +1,21 @@
-// The names of places: a position is named after the smallest fence around it.
+// The names of places: a position is named after the smallest fence around it, or else after
+// the nearest town.
 
 import type { Geometry, Position } from 'geojson';
 
 import type { Fence, Trip } from '../api/types';
-import { type Box, boxOfFence, distanceM } from '../geo/geo';
+import { type Box, bearingDeg, boxOfFence, distanceM } from '../geo/geo';
+import { type Town, nearestTown } from '../geo/towns';
+import type { Format } from '../i18n/format';
+import type { Translate } from '../i18n/text';
 import { flattenFence } from '../map/antimeridian';
 import { idOf, nameOf } from './draft';
+
+/** A fence with a longer diagonal is a district or a town, and no single site. */
+const SITE_MAX_M = 2000;
+/** The middle of a town is not known more exactly. */
+const TOWN_STEP_M = 100;
+const SIDES = ['n', 'ne', 'e', 'se', 's', 'sw', 'w', 'nw'] as const;
 
 export interface Place {
   lat: number;
@@ -80,12 +90,27 @@ export function placeName(place: Place, fences: Fence[]): string | null {
   return found ? nameOf(found.fence) : null;
 }
 
+/** Whether a fence of the size of a depot or a customer's yard names the place. */
+export function isAtSite(place: Place, fences: Fence[]): boolean {
+  const box = areasOf(fences).find((area) => isIn(area, place))?.box;
+  return box !== undefined && distanceM(box.slice(0, 2), box.slice(2)) <= SITE_MAX_M;
+}
+
+/** Such as "3 km south-east of Austin"; null far from all towns. */
+export function nearTown({ lon, lat }: Place, towns: Town[], t: Translate, format: Format) {
+  const town = nearestTown(towns, [lon, lat]);
+  if (!town) return null;
+  const steps = Math.max(1, Math.round(distanceM(town.at, [lon, lat]) / TOWN_STEP_M));
+  const side = SIDES[Math.round(bearingDeg(town.at, [lon, lat]) / 45) % SIDES.length]!;
+  return t(`town.${side}`, { distance: format.distance(steps * TOWN_STEP_M), town: town.name });
+}
+
 export const isInFence = (place: Place, id: string, fences: Fence[]): boolean =>
   areasOf(fences).some((area) => idOf(area.fence) === id && isIn(area, place));
 
 export const coordinates = ({ lat, lon }: Place): string => `${lat.toFixed(5)}, ${lon.toFixed(5)}`;
 
-/** The street address of a place; null if it is not known. */
+/** Words for a place, such as its street address; null if none are known. */
 export type AddressOf = (place: Place) => string | null;
 
 /** The name of the fence around a place, or else its address, or else its coordinates. */

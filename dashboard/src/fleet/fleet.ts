@@ -7,6 +7,7 @@ import type { Alert, DescribedVehicle, Device, EnrichedPosition, Fence } from '.
 import { idOf, nameOf } from '../fences/draft';
 import { type Box, boxAround } from '../geo/geo';
 import { Observable } from '../ui/observable';
+import { searchable } from '../ui/searchable';
 import {
   type KeyForm,
   type Status,
@@ -175,9 +176,9 @@ export function search(
   status: Status | null,
   fences: Fence[] = [],
 ): readonly string[] {
-  const wanted = text.trim().toLowerCase();
+  const wanted = searchable(text.trim());
   if (!wanted && !status) return keys;
-  const has = (name: string) => name.toLowerCase().includes(wanted);
+  const has = (name: string) => searchable(name).includes(wanted);
   const found = new Set(fences.filter((fence) => has(nameOf(fence))).map(idOf));
   return keys.filter((key) => {
     const vehicle = vehicles.get(key);

@@ -13,6 +13,7 @@ import type {
 } from '../api/types';
 import type { User } from '../api/user';
 import { bearingDeg, distanceM } from '../geo/geo';
+import { searchable } from '../ui/searchable';
 
 /** Below this distance, the direction between two fixes is mostly their error. */
 const DIRECTION_MIN_M = 15;
@@ -45,15 +46,15 @@ export const statusOf = (vehicle: Vehicle): Status =>
 /** The name that people use. */
 export const labelOf = ({ device, description }: Vehicle) => description?.name ?? device;
 
-/** Whether a description contains `wanted`, which is in lower case. */
+/** Whether a description contains `wanted`, which is `searchable`. */
 export function describes(description: Description | undefined, wanted: string): boolean {
   if (!description) return false;
   const { name, plate, group, driver } = description;
   // People write the same plate with spaces, with hyphens, and without both.
   const plain = (text: string) => text.replace(/[\s-]/g, '');
   return (
-    [name, group, driver].some((text) => text?.toLowerCase().includes(wanted)) ||
-    (plate !== undefined && plain(plate.toLowerCase()).includes(plain(wanted) || wanted))
+    [name, group, driver].some((text) => text && searchable(text).includes(wanted)) ||
+    (plate !== undefined && plain(searchable(plate)).includes(plain(wanted) || wanted))
   );
 }
 

@@ -5,19 +5,12 @@ import type { FeatureCollection, Geometry } from 'geojson';
 import { feature, mesh } from 'topojson-client';
 import type { GeometryCollection, Topology } from 'topojson-specification';
 
+import { loadTowns } from '../geo/towns';
 import { flatten } from './antimeridian';
 
 export interface World {
   land: FeatureCollection;
   borders: FeatureCollection;
-}
-
-/** Towns as columns. `lon`: thousandths of a degree, each as the difference from the one before. */
-export interface Places {
-  names: string;
-  lon: number[];
-  lat: number[];
-  population: number[];
 }
 
 type Atlas = Topology<{ countries: GeometryCollection; land: GeometryCollection }>;
@@ -35,20 +28,14 @@ const collect = (geometries: Geometry[]): FeatureCollection => ({
   features: geometries.map((one) => ({ type: 'Feature', properties: {}, geometry: flatten(one) })),
 });
 
-export async function towns(url: string): Promise<FeatureCollection> {
-  return townsOf(await load<Places>(url));
-}
-
-export function townsOf({ names, lon, lat, population }: Places): FeatureCollection {
-  let east = 0;
+export async function towns(): Promise<FeatureCollection> {
   return {
     type: 'FeatureCollection',
-    features: names.split('\n').map((name, at) => {
-      east += lon[at]!;
-      const coordinates = [east / 1000, lat[at]! / 1000];
-      const properties = { name, population: population[at]! };
-      return { type: 'Feature', properties, geometry: { type: 'Point', coordinates } };
-    }),
+    features: (await loadTowns()).map(({ at, ...properties }) => ({
+      type: 'Feature',
+      properties,
+      geometry: { type: 'Point', coordinates: at },
+    })),
   };
 }
 

@@ -134,11 +134,10 @@ export class MapController {
   }
 
   private async loadBase(hasTiles: boolean): Promise<void> {
-    const names = hasTiles ? Promise.resolve(NOTHING) : towns('/places.json');
+    const names = hasTiles ? Promise.resolve(NOTHING) : towns();
     this.isFine = this.map.getZoom() >= FINE_ZOOM;
     await this.showWorld(this.isFine ? 'fine' : 'coarse');
-    // The map is useful without the names, too.
-    this.put('places', await names.catch(() => NOTHING));
+    this.put('places', await names);
     await this.refine();
     // For programs that take pictures of the page.
     this.map.getContainer().parentElement?.setAttribute('data-ready', '');

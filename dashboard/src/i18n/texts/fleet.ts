@@ -99,6 +99,14 @@ export const en = {
   'first.missing': 'Name of a vehicle that has published',
   'first.more': 'Programs can also publish over HTTP:',
   'first.api': 'the HTTP API',
+  'town.n': '{distance} north of {town}',
+  'town.ne': '{distance} north-east of {town}',
+  'town.e': '{distance} east of {town}',
+  'town.se': '{distance} south-east of {town}',
+  'town.s': '{distance} south of {town}',
+  'town.sw': '{distance} south-west of {town}',
+  'town.w': '{distance} west of {town}',
+  'town.nw': '{distance} north-west of {town}',
 };
 
 export const de: typeof en = {
@@ -202,6 +210,14 @@ export const de: typeof en = {
   'first.missing': 'Name eines Fahrzeugs, das gesendet hat',
   'first.more': 'Programme können auch über HTTP senden:',
   'first.api': 'die HTTP-API',
+  'town.n': '{distance} nördlich von {town}',
+  'town.ne': '{distance} nordöstlich von {town}',
+  'town.e': '{distance} östlich von {town}',
+  'town.se': '{distance} südöstlich von {town}',
+  'town.s': '{distance} südlich von {town}',
+  'town.sw': '{distance} südwestlich von {town}',
+  'town.w': '{distance} westlich von {town}',
+  'town.nw': '{distance} nordwestlich von {town}',
 };
 
 export const es: typeof en = {
@@ -304,6 +320,14 @@ export const es: typeof en = {
   'first.missing': 'Nombre de un vehículo que ha publicado',
   'first.more': 'Los programas también pueden publicar por HTTP:',
   'first.api': 'la API HTTP',
+  'town.n': '{distance} al norte de {town}',
+  'town.ne': '{distance} al noreste de {town}',
+  'town.e': '{distance} al este de {town}',
+  'town.se': '{distance} al sureste de {town}',
+  'town.s': '{distance} al sur de {town}',
+  'town.sw': '{distance} al suroeste de {town}',
+  'town.w': '{distance} al oeste de {town}',
+  'town.nw': '{distance} al noroeste de {town}',
 };
 
 export const fr: typeof en = {
@@ -408,4 +432,12 @@ export const fr: typeof en = {
   'first.missing': 'Nom d’un véhicule qui a publié',
   'first.more': 'Les programmes peuvent aussi publier par HTTP\u00a0:',
   'first.api': 'l’API HTTP',
+  'town.n': '{distance} au nord de {town}',
+  'town.ne': '{distance} au nord-est de {town}',
+  'town.e': '{distance} à l’est de {town}',
+  'town.se': '{distance} au sud-est de {town}',
+  'town.s': '{distance} au sud de {town}',
+  'town.sw': '{distance} au sud-ouest de {town}',
+  'town.w': '{distance} à l’ouest de {town}',
+  'town.nw': '{distance} au nord-ouest de {town}',
 };
