@@ -2,6 +2,7 @@
 // that a view can be kept and shared.
 
 import type { Alert } from '../api/types';
+import { searchable } from '../ui/searchable';
 
 export interface Filter {
   /** Part of the id, the name, the plate, the group or the driver of the vehicle. */
@@ -22,9 +23,9 @@ export const RANGES_H = [1, 6, 24, 168] as const;
 /** Whether an alert passes, whatever its time. */
 export function passes(alert: Alert, filter: Filter): boolean {
   const names = [alert.device, ...Object.values(alert.vehicle ?? {})];
-  const wanted = filter.device.trim().toLowerCase();
+  const wanted = searchable(filter.device.trim());
   return (
-    names.some((name) => name.toLowerCase().includes(wanted)) &&
+    names.some((name) => searchable(name).includes(wanted)) &&
     (!filter.fence || alert.fence?.id === filter.fence) &&
     (!filter.types.length || filter.types.includes(alert.type))
   );
