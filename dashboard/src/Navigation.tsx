@@ -9,44 +9,34 @@ import { useShared } from './context';
 import { PAGES, type PageName, link } from './route';
 import { SettingsDialog } from './SettingsDialog';
 import { useWords } from './settings';
+import { Connection } from './ui/Connection';
 import { Icon } from './ui/Icon';
 import { useValue } from './ui/observable';
 
 export function Navigation({ page }: { page: PageName }) {
-  const { session } = useShared();
-  const { t, zone } = useWords();
+  const { t } = useWords();
   const [isOpen, setOpen] = useState(false);
-  const unseen = useUnseen(page);
-  const state = useValue(session.link);
   const name = useValue(user)?.user;
-  const mayOperate = useMayOperate();
-  const isAdmin = useMay('admin');
-  const pages = PAGES.filter((one) =>
-    one === 'access' ? isAdmin : one !== 'operations' || mayOperate,
-  );
+  const allowed: Partial<Record<PageName, boolean>> = {
+    mqtt: useMay('operator'),
+    operations: useMayOperate(),
+    access: useMay('admin'),
+  };
+  const pages = PAGES.filter((one) => allowed[one] ?? true);
   return (
     <nav aria-label={t('navigation')}>
-      <a className="brand" href={link('fleet')} aria-label="Meridian">
+      <a className="brand" href={link('fleet')}>
         <img src="/icon.svg" alt="" width="32" height="32" />
+        Meridian
       </a>
       {pages.map((one) => (
         <a key={one} href={link(one)} aria-current={one === page ? 'page' : undefined}>
           <Icon name={one} size={24} />
           <span>{t(`page.${one}`)}</span>
-          {one === 'alerts' && unseen > 0 && (
-            <b className="badge">
-              {unseen > 99 ? '99+' : unseen}
-              <span className="hidden"> {t('alerts.unseen')}</span>
-            </b>
-          )}
+          {one === 'alerts' && <AlertBadge page={page} />}
         </a>
       ))}
-      <span className={`state ${state}`} title={t(`link.${state}.why`)}>
-        {t(`link.${state}`)}
-      </span>
-      <span className="user" title={t('zone.note', { zone })}>
-        {zone.split('/').at(-1)?.replaceAll('_', ' ')}
-      </span>
+      <Connection />
       {name && (
         <span className="user" title={t('signIn.as', { user: name })}>
           {name}
@@ -58,6 +48,22 @@ export function Navigation({ page }: { page: PageName }) {
       </button>
       {isOpen && <SettingsDialog onClose={() => setOpen(false)} />}
     </nav>
+  );
+}
+
+/** The number of open critical alerts, or else that of the new ones. */
+function AlertBadge({ page }: { page: PageName }) {
+  const { t } = useWords();
+  const critical = useValue(useShared().session.critical).length;
+  const unseen = useUnseen(page);
+  const count = critical || unseen;
+  if (!count) return null;
+  return (
+    <b className={critical ? 'badge critical' : 'badge'}>
+      {critical > 0 && <Icon name="warning" size={12} />}
+      {count > 99 ? '99+' : count}
+      <span className="hidden"> {t(critical ? 'level.critical' : 'alerts.unseen')}</span>
+    </b>
   );
 }
 

@@ -2,11 +2,13 @@
 
 import { useEffect, useMemo, useRef, useState } from 'react';
 
+import { useNearTown } from '../addresses/useNearTown';
 import type { CustomerView } from '../api/types';
 import { coordinates } from '../fences/places';
 import { wordsFor } from '../i18n/words';
 import { Credit, tilesOf } from '../map/Credit';
 import { type MapController, createMap } from '../map/controller';
+import { largeMarker } from '../map/markers';
 import type { Theme } from '../map/theme';
 import { WordsContext, settings, systemTheme, useWords } from '../settings';
 import { Icon } from '../ui/Icon';
@@ -50,6 +52,7 @@ export function CustomerPage({ token }: { token: string }) {
 function State({ view, hasEnded, isCutOff }: Watched) {
   const { t, format } = useWords();
   const now = useNow();
+  const nearTown = useNearTown();
   const position = view?.position;
   const lead = () => {
     if (!view) return t(hasEnded ? 'customer.ended' : 'loading');
@@ -70,7 +73,10 @@ function State({ view, hasEnded, isCutOff }: Watched) {
       )}
       {position && (
         <p className="quiet">
-          {t('customer.position', { time: format.time(position.ts), place: coordinates(position) })}
+          {t('customer.position', {
+            time: format.time(position.ts),
+            place: nearTown(position) ?? coordinates(position),
+          })}
         </p>
       )}
       {view && view.arrived === null && (
@@ -108,11 +114,7 @@ function CustomerMap({ source, position, theme }: CustomerMapProps) {
   }, []);
   useEffect(() => map?.setTheme(theme), [map, theme]);
   useEffect(() => {
-    const moving = course_deg === null ? 'moving-anywhere' : 'moving';
-    const look = is_parked
-      ? { icon: 'parked', course: 0 }
-      : { icon: moving, course: course_deg ?? 0 };
-    map?.showOnly([lon, lat], look);
+    map?.showSingle([lon, lat], largeMarker(is_parked ? 'parked' : 'moving', course_deg));
     if (isFollowed) map?.goTo([lon, lat]);
   }, [map, isFollowed, lon, lat, course_deg, is_parked]);
   return (

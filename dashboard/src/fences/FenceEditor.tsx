@@ -37,7 +37,7 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
   const editor = useDraft(initial, shape, isCarried);
   const { draft, id, proposed, outcome, error, edit, save, close, canSave } = editor;
   const mayEdit = useMay('dispatcher');
-  const form = useNameFocus(draft.geometry !== null);
+  const form = useNameFocus(!draft.stored && draft.geometry !== null);
   const mistake = outcome?.mistake ?? null;
   const title = draft.stored
     ? String(draft.properties['name'] || draft.id)
@@ -92,12 +92,12 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
   );
 }
 
-/** After the last click of a new shape, the user can type its name at once. */
+/** When a new fence has got its shape, the user can type its name at once. */
 function useNameFocus(isDrawn: boolean) {
   const form = useRef<HTMLFormElement>(null);
   useEffect(() => {
     const name = form.current?.querySelector<HTMLInputElement>('[name=name]');
-    if (isDrawn && !name?.value && document.activeElement?.matches('canvas')) name?.focus();
+    if (isDrawn && !name?.value && document.activeElement?.matches('canvas, body')) name?.focus();
   }, [isDrawn]);
   return form;
 }
@@ -133,6 +133,7 @@ function Inside({ id }: { id: string }) {
 /** What a change would do, or the mistake in it. */
 export function Consequences({ outcome }: { outcome: Outcome | null }) {
   const { t } = useWords();
+  const { fleet } = useShared().session;
   const { mistake, trial, warnings = [] } = outcome ?? {};
   // Always there, because screen readers say only the changes of a region that they know.
   return (
@@ -142,7 +143,7 @@ export function Consequences({ outcome }: { outcome: Outcome | null }) {
           <Icon name="warning" size={18} /> <span>{mistake.detail}</span>
         </p>
       )}
-      {trial && trialWords(trial, t).map((text) => <p key={text}>{text}</p>)}
+      {trial && trialWords(trial, t, fleet.nameOf).map((text) => <p key={text}>{text}</p>)}
       {warnings.map((warning) => (
         <p key={warning}>{warning}</p>
       ))}
@@ -152,10 +153,11 @@ export function Consequences({ outcome }: { outcome: Outcome | null }) {
 
 function RemoveButton({ draft, onAsk }: { draft: Draft; onAsk: (question: Question) => void }) {
   const { t, format } = useWords();
+  const { fleet } = useShared().session;
   const ask = async () => {
     const path = `positions?fence=${segment(draft.id)}&limit=${INSIDE_MAX}`;
     const found = await call<Page<Position>>(path).then(
-      ({ data }) => data.map(({ device }) => device),
+      ({ data }) => data.map(fleet.nameOf),
       () => [],
     );
     const name = String(draft.stored?.properties?.['name'] || draft.id);

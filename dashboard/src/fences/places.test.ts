@@ -2,7 +2,10 @@ import type { Geometry } from 'geojson';
 import { expect, it } from 'vitest';
 
 import type { Fence } from '../api/types';
-import { isInFence, nameOrCoordinates, placeName } from './places';
+import { townsOf } from '../geo/towns';
+import { formatter } from '../i18n/format';
+import { translator } from '../i18n/text';
+import { isAtSite, isInFence, nameOrCoordinates, nearTown, placeName } from './places';
 
 const fence = (id: string, geometry: Geometry, properties = {}): Fence => ({
   type: 'Feature',
@@ -44,4 +47,29 @@ it('a hole is outside, and has only its coordinates', () => {
 
 it('a fence reaches across the meridian of 180°', () => {
   expect([name(179.9, 0), name(-179.9, 0), name(-179, 0)]).toEqual(['strait', 'strait', null]);
+});
+
+it('a place in a town may still need a name of its own', () => {
+  expect([25, 24.5, 27].map((lon) => isAtSite({ lon, lat: 61 }, FENCES))).toEqual([
+    true,
+    false,
+    false,
+  ]);
+});
+
+it.each([
+  [25, 60, '100 m north of Port'],
+  [25.04, 59.98, '3.1 km south-east of Port'],
+  [25.9, 60, '12.4 km south-west of Hill'],
+  [-179.9, 0, '22.2 km east of Isle'],
+  [0, 60, null],
+])('the nearest town names %d, %d', (lon, lat, words) => {
+  const towns = townsOf({
+    names: 'Port\nHill\nIsle',
+    lon: [25_000, 1000, 153_900],
+    lat: [60_000, 60_100, 0],
+    population: [1, 1, 1],
+  });
+  const t = translator('en');
+  expect(nearTown({ lon, lat }, towns, t, formatter('en', 'metric', t))).toBe(words);
 });

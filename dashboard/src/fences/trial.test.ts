@@ -1,5 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest';
 
+import { Fleet } from '../fleet/fleet';
 import { translator } from '../i18n/text';
 import { bodyOf, put, trialWords } from './trial';
 
@@ -17,16 +18,20 @@ const device = (name: string, enters: string[], leaves: string[]) => ({
   leaves,
 });
 
+const fleet = new Fleet();
+fleet.describe(new Map([['3520940', { device: '3520940', name: 'Truck 7' }]]));
+const { nameOf } = fleet;
+
 afterEach(() => vi.unstubAllGlobals());
 
 it('a trial names the vehicles that would enter and leave', () => {
-  const devices = [device('Truck 7', ['a'], []), device('Van 2', [], ['a'])];
-  expect(trialWords({ affected: 2, devices }, t)).toEqual([
+  const devices = [device('3520940', ['a'], []), device('Van 2', [], ['a'])];
+  expect(trialWords({ affected: 2, devices }, t, nameOf)).toEqual([
     '1 vehicle would be inside: Truck 7',
     '1 vehicle would be outside: Van 2',
   ]);
-  expect(trialWords({ affected: 0, devices: [] }, t)).toHaveLength(1);
-  expect(trialWords({ affected: 5000, devices }, t).at(-1)).toContain('5,000');
+  expect(trialWords({ affected: 0, devices: [] }, t, nameOf)).toHaveLength(1);
+  expect(trialWords({ affected: 5000, devices }, t, nameOf).at(-1)).toContain('5,000');
 });
 
 it('a refusal is the place of a mistake, and a failure of the node is none', async () => {

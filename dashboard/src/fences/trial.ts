@@ -4,6 +4,7 @@
 
 import { Refused, call } from '../api/client';
 import type { Fence, FencesPut, Trial } from '../api/types';
+import type { Fleet } from '../fleet/fleet';
 import type { Translate } from '../i18n/text';
 import { type Mistake, locate } from './mistake';
 
@@ -53,16 +54,17 @@ export async function put(wanted: Put, isDry: boolean, signal?: AbortSignal): Pr
 }
 
 /** The vehicles that would enter or leave a fence, as sentences. */
-export function trialWords({ affected, devices }: Trial, t: Translate): string[] {
+export function trialWords(
+  { affected, devices }: Trial,
+  t: Translate,
+  nameOf: Fleet['nameOf'],
+): string[] {
   if (!affected) return [t('trial.nothing')];
   const named = (key: 'enters' | 'leaves') => devices.filter((device) => device[key].length);
   const words = (['enters', 'leaves'] as const).flatMap((key) => {
     const found = named(key);
     if (!found.length) return [];
-    const names = found
-      .slice(0, NAMES_MAX)
-      .map(({ device }) => device)
-      .join(', ');
+    const names = found.slice(0, NAMES_MAX).map(nameOf).join(', ');
     return [
       t(`trial.${key}`, {
         count: found.length,

@@ -1,8 +1,7 @@
 // The fleet: all vehicles as a list beside the map, and the details of the chosen one.
 
-import { memo, useEffect, useMemo, useState } from 'react';
+import { useEffect, useMemo, useState } from 'react';
 
-import type { DescribedVehicle } from '../api/types';
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
 import { go, link, useRoute } from '../route';
@@ -11,19 +10,19 @@ import { Icon } from '../ui/Icon';
 import { SearchField } from '../ui/SearchField';
 import { StatusMark } from '../ui/StatusMark';
 import { VirtualList } from '../ui/VirtualList';
-import { useNow } from '../ui/clock';
 import { useValue } from '../ui/observable';
 import { DescribeButton } from '../vehicles/About';
 import { GroupSelect } from '../vehicles/GroupSelect';
 import { Jobs } from '../vehicles/Jobs';
 import { VehicleFiles } from '../vehicles/VehicleFiles';
-import { VehicleIcon } from '../vehicles/VehicleIcon';
 import { FirstVehicle } from './FirstVehicle';
 import { VehicleDetails } from './VehicleDetails';
+import { VehicleRow } from './VehicleRow';
 import { WhyMissing } from './WhyMissing';
-import { type Snapshot, boxOfAll, search } from './fleet';
-import { type Status, type Vehicle, labelOf, statusOf } from './vehicle';
-import { fenceNames, shortly } from './words';
+import { useCritical } from './critical';
+import { type Snapshot, search } from './fleet';
+import type { Status } from './vehicle';
+import './fleet.css';
 
 const ROW_PX = 56;
 const STATUSES: Status[] = ['moving', 'parked', 'offline'];
@@ -32,6 +31,7 @@ export function FleetPage() {
   const { session, map } = useShared();
   const { item, query } = useRoute();
   const snapshot = useValue(session.fleet.snapshot);
+  const critical = useCritical();
   const chosen = item ? snapshot.vehicles.get(item) : undefined;
   const marked = query.has('at') ? null : item;
   useEffect(() => {
@@ -40,7 +40,7 @@ export function FleetPage() {
   }, [map, marked]);
   if (query.has('file')) return <VehicleFiles />;
   if (query.has('jobs')) return <Jobs />;
-  const isEmpty = !snapshot.keys.length && !snapshot.silent.length;
+  const isEmpty = !snapshot.keys.length && !snapshot.silent.length && !critical.size;
   if (snapshot.isLoaded && isEmpty && !item) return <FirstVehicle />;
   if (item && (chosen || snapshot.isLoaded)) {
     return (
@@ -71,15 +71,8 @@ function VehicleList({ snapshot, fence, group }: ListProps) {
   const hasMore = useValue(session.hasMoreVehicles);
   const [text, setText] = useState('');
   const [status, setStatus] = useState<Status | null>(null);
-  const fences = useValue(session.fences);
-  const found = useMemo(() => {
-    const { keys, silent, vehicles, descriptions } = snapshot;
-    return search({ ...snapshot, keys: keys.concat(silent) }, text, status, fences).filter(
-      (key) =>
-        (!fence || vehicles.get(key)?.fences.includes(fence)) &&
-        (!group || descriptions.get(key)?.group === group),
-    );
-  }, [snapshot, text, status, fences, fence, group]);
+  const critical = useCritical();
+  const { found, listed } = useFound({ snapshot, fence, group }, text, status);
   const open = (key: string) => go(link('fleet', key));
   const chooseGroup = (chosen: string) => {
     const query = new URLSearchParams({
@@ -90,71 +83,77 @@ function VehicleList({ snapshot, fence, group }: ListProps) {
   };
   return (
     <>
-      <div className="panel-top">
-        <ListTitle snapshot={snapshot} />
-        <SearchField
-          label={t('fleet.search')}
-          value={text}
-          onChange={setText}
-          onEnter={() => found.length === 1 && open(found[0]!)}
-        />
-        <GroupSelect value={group} none={t('group.all')} onChange={chooseGroup} />
+      <div className="panel-top fleet-top">
+        <div className="title">
+          <h1>{t('page.fleet')}</h1>
+          <p className="quiet" role="status">
+            {snapshot.isLoaded ? t('fleet.count', { count: found.length }) : t('loading')}
+          </p>
+          <DescribeButton of={null} />
+        </div>
+        <div className="fleet-search">
+          <SearchField
+            label={t('fleet.search')}
+            value={text}
+            onChange={setText}
+            onEnter={() => found.length === 1 && open(found[0]!)}
+          />
+          <GroupSelect value={group} none={t('group.all')} onChange={chooseGroup} />
+        </div>
         {fence && <OnlyInFence id={fence} />}
         <StatusFilter counts={snapshot.counts} status={status} onChange={setStatus} />
-        <p className="quiet" role="status">
-          {snapshot.isLoaded ? t('fleet.count', { count: found.length }) : t('loading')}
-          {hasMore && ` – ${t('fleet.more')}`}
-        </p>
+        {hasMore && <p className="quiet">{t('fleet.more')}</p>}
         {snapshot.isLoaded && !found.length && !status && !fence && <WhyMissing name={text} />}
       </div>
       <VirtualList
         label={t('page.fleet')}
-        items={found}
+        items={listed}
         rowPx={ROW_PX}
         keyOf={(key) => key}
         chosen={null}
         onChoose={open}
       >
         {(key) => (
-          <Row vehicle={snapshot.vehicles.get(key)} description={snapshot.descriptions.get(key)} />
+          <VehicleRow
+            vehicleKey={key}
+            criticalCount={critical.get(key)?.length ?? 0}
+            vehicle={snapshot.vehicles.get(key)}
+            description={snapshot.descriptions.get(key)}
+          />
         )}
       </VirtualList>
+      <FleetTools />
     </>
   );
 }
 
-function ListTitle({ snapshot }: { snapshot: Snapshot }) {
-  const { map } = useShared();
+/** The vehicles that pass the filters, and the rows of the list, which begin with critical ones. */
+function useFound({ snapshot, fence, group }: ListProps, text: string, status: Status | null) {
+  const fences = useValue(useShared().session.fences);
+  const critical = useCritical();
+  return useMemo(() => {
+    const { keys, silent, vehicles, descriptions } = snapshot;
+    const found = search({ ...snapshot, keys: keys.concat(silent) }, text, status, fences).filter(
+      (key) =>
+        (!fence || vehicles.get(key)?.fences.includes(fence)) &&
+        (!group || descriptions.get(key)?.group === group),
+    );
+    // No filter hides them. A typed name does, or many alarms would bury the wanted vehicle.
+    const first = search({ ...snapshot, keys: [...critical.keys()] }, text, null, fences);
+    return { found, listed: first.concat(found.filter((key) => !critical.has(key))) };
+  }, [snapshot, text, status, fences, fence, group, critical]);
+}
+
+function FleetTools() {
   const { t } = useWords();
   return (
-    <div className="title">
-      <h1>{t('page.fleet')}</h1>
-      <DescribeButton of={null} />
-      <a
-        className="plain"
-        href={link('fleet', null, 'file')}
-        title={t('table.title')}
-        aria-label={t('table.title')}
-      >
-        <Icon name="table" />
+    <div className="fleet-tools">
+      <a className="button small" href={link('fleet', null, 'file')}>
+        <Icon name="table" size={18} /> {t('table.title')}
       </a>
-      <a
-        className="plain"
-        href={link('fleet', null, 'jobs')}
-        title={t('job.title')}
-        aria-label={t('job.title')}
-      >
-        <Icon name="send" />
+      <a className="button small" href={link('fleet', null, 'jobs')}>
+        <Icon name="send" size={18} /> {t('job.title')}
       </a>
-      <button
-        type="button"
-        className="plain"
-        title={t('fleet.showAll')}
-        aria-label={t('fleet.showAll')}
-        onClick={() => map?.fit(boxOfAll(snapshot.vehicles))}
-      >
-        <Icon name="all" />
-      </button>
     </div>
   );
 }
@@ -195,30 +194,3 @@ function StatusFilter({ counts, status, onChange }: StatusFilterProps) {
     </div>
   );
 }
-
-interface RowProps {
-  vehicle: Vehicle | undefined;
-  description: DescribedVehicle | undefined;
-}
-
-/** Drawn again only if its own vehicle has changed. */
-const Row = memo(function Row({ vehicle, description }: RowProps) {
-  const { session } = useShared();
-  const { t, format } = useWords();
-  const now = useNow();
-  const fences = useValue(session.fences);
-  if (!vehicle && !description) return null;
-  const state = vehicle
-    ? [shortly(vehicle, t, format, now), ...fenceNames(vehicle, fences).slice(0, 2)]
-    : [t('about.silent')];
-  return (
-    <>
-      <StatusMark status={vehicle ? statusOf(vehicle) : 'offline'} label />
-      <span className="row-text">
-        <b>{vehicle ? labelOf(vehicle) : (description?.name ?? description?.device)}</b>
-        <span className="quiet">{[description?.plate, ...state].filter(Boolean).join(' · ')}</span>
-      </span>
-      <VehicleIcon icon={description?.icon} />
-    </>
-  );
-});

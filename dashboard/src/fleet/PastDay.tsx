@@ -5,10 +5,15 @@
 import { useEffect, useMemo, useRef, useState } from 'react';
 
 import { NearAddress } from '../addresses/NearAddress';
-import type { Fix, Trip } from '../api/types';
+import { useNearTown } from '../addresses/useNearTown';
+import { severityOf } from '../alerts/severity';
+import { withoutVisits } from '../alerts/visits';
+import { sentence } from '../alerts/words';
+import type { Alert, Fix, Trip } from '../api/types';
 import { useShared } from '../context';
 import { boxAround } from '../geo/geo';
 import { type Span, addDays, clockTimeOf, dateOf, momentOf, spanOf } from '../i18n/calendar';
+import { largeMarker } from '../map/markers';
 import { link, rewrite } from '../route';
 import { useWords } from '../settings';
 import { DateInput } from '../ui/DateInput';
@@ -16,12 +21,13 @@ import { Icon } from '../ui/Icon';
 import { useNow } from '../ui/clock';
 import { ErrorText } from '../ui/messages';
 import { useValue } from '../ui/observable';
+import { DaySums } from './DaySums';
 import { Timeline } from './Timeline';
 import { Trips } from './Trips';
-import { type Named, readPlace, readTrips, usePast } from './past';
-import { lastUpTo, spanOfTrip, within } from './replay';
+import { type Named, readAlerts, readPlace, readTrips, usePast } from './past';
+import { lastUpTo, spanOfTrip } from './replay';
 import { readTrail, trailPoints } from './trail';
-import type { Vehicle } from './vehicle';
+import type { Status, Vehicle } from './vehicle';
 import { placeInWords } from './words';
 
 /** More than a day with a position in each second. */
@@ -43,9 +49,11 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
   const [opened, setOpened] = useState(() => dateOf(tripMs ?? atMs, zone));
   const date = tripMs === null ? dateOf(atMs, zone) : opened;
   const day = useMemo(() => spanOf(date, date, zone), [date, zone]);
-  const { trips, trip, way, error } = useDay(vehicle, day, tripMs);
+  const { trips, trip, way, alerts, error } = useDay(vehicle, day, tripMs);
   const range = trip ? spanOfTrip(trip, now) : day;
-  const driven = within(trips?.data.map((one) => spanOfTrip(one, now)) ?? [], range);
+  const isMoving = trips?.data.some(
+    ({ start, end }) => start.ts <= atMs && atMs < (end?.ts ?? now),
+  );
   const fix = way && (lastUpTo(way.data, atMs) ?? way.before);
   const choose = (one: Trip) => {
     setOpened(date);
@@ -54,18 +62,21 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
   };
   const goTo = (other: string, clockTime: string) =>
     setMoment({ atMs: momentOf(other, clockTime, zone), tripMs: null });
-  useMap(way?.data, fix, `${date} ${trip?.start.ts}`);
+  useWay(way?.data, trips?.data, fix, `${date} ${trip?.start.ts}`);
+  useMarker(fix, isMoving ? 'moving' : 'parked', vehicle.description?.icon);
   const report = new URLSearchParams({ vehicle: vehicle.key, from: date, to: date });
   return (
     <>
       <DayAndTime date={date} clockTime={clockTimeOf(atMs, zone)} onChange={goTo} />
-      <Answer fix={fix} atMs={atMs} isFailed={Boolean(error)} />
+      <Answer fix={fix} atMs={atMs} alerts={alerts} isFailed={Boolean(error)} />
       {fix && <NearAddress place={fix} />}
       <ErrorText text={error} />
       <Timeline
         key={date}
         range={range}
-        driven={driven}
+        trips={trips?.data}
+        points={way?.data}
+        alerts={alerts}
         atMs={atMs}
         onMove={(ms) => setMoment({ atMs: ms, tripMs })}
       />
@@ -74,6 +85,7 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
           {t('history.trailSince', { time: format.time(way.completeSinceMs) })}
         </p>
       )}
+      <DaySums vehicle={vehicle} date={date} />
       <section>
         <h2>{t('earlier.trips')}</h2>
         <Trips
@@ -108,7 +120,7 @@ function useMoment(key: string, asked: Moment) {
   return [moment, setMoment] as const;
 }
 
-/** The trips of a day, and the way of the day or of its chosen trip. */
+/** The trips and alerts of a day, and the way of the day or of its chosen trip. */
 function useDay({ key }: Named, day: Span, tripMs: number | null) {
   const { session } = useShared();
   const trips = usePast(session, ['trips', key, day], (signal) => readTrips({ key }, day, signal));
@@ -129,29 +141,49 @@ function useDay({ key }: Named, day: Span, tripMs: number | null) {
   };
   const hasPeriod = tripMs === null || trips.answer !== undefined;
   const way = usePast(session, hasPeriod ? ['way', key, sinceMs, untilMs, isTrip] : null, read);
-  return { trips: trips.answer, trip, way: way.answer, error: trips.error ?? way.error };
+  const events = usePast(session, ['alerts', key, day], (signal) =>
+    readAlerts({ key }, day, signal),
+  );
+  const fences = useValue(session.fences);
+  const alerts = useMemo(
+    () => withoutVisits(events.answer ?? [], fences).filter((one) => severityOf(one) !== 'info'),
+    [events.answer, fences],
+  );
+  const error = trips.error ?? way.error ?? events.error;
+  return { trips: trips.answer, trip, way: way.answer, alerts, error };
 }
 
-/** Shows the way and the place, and none of the present vehicles. `view` names the way. */
-function useMap(points: Fix[] | undefined, fix: Fix | null | undefined, view: string) {
+/** Shows the way in place of the present vehicles, and keeps `fix` in view. `view` names the way. */
+function useWay(
+  points: Fix[] | undefined,
+  trips: Trip[] | undefined,
+  fix: Fix | null | undefined,
+  view: string,
+) {
   const { map } = useShared();
   const { format } = useWords();
   const [lon, lat] = [fix?.lon, fix?.lat];
   const fitted = useRef('');
   useEffect(() => map?.hideVehicles(), [map]);
   useEffect(() => {
-    map?.setTrail(trailPoints(points ?? [], null, format.clock));
+    map?.setTrail(trailPoints(points ?? [], null, format.clock, trips));
     return () => map?.setTrail([]);
-  }, [map, points, format]);
+  }, [map, points, trips, format]);
   useEffect(() => {
     if (!map || !points) return;
     const place = lon === undefined || lat === undefined ? [] : [[lon, lat]];
-    map.mark(place);
     if (fitted.current === view) map.keepInView(place[0]);
     else map.fit(boxAround([...points.map((point) => [point.lon, point.lat]), ...place]));
     fitted.current = view;
-    return () => map.mark([]);
   }, [map, points, lon, lat, view]);
+}
+
+function useMarker(fix: Fix | null | undefined, status: Status, icon: string | undefined) {
+  const { map } = useShared();
+  useEffect(() => {
+    if (!fix) return;
+    return map?.showSingle([fix.lon, fix.lat], largeMarker(status, fix.course_deg ?? null, icon));
+  }, [map, fix, status, icon]);
 }
 
 interface DayAndTimeProps {
@@ -204,18 +236,25 @@ interface AnswerProps {
   /** Undefined until the node has answered. */
   fix: Fix | null | undefined;
   atMs: number;
+  alerts: Alert[];
   isFailed: boolean;
 }
 
-function Answer({ fix, atMs, isFailed }: AnswerProps) {
+function Answer({ fix, atMs, alerts, isFailed }: AnswerProps) {
   const { session } = useShared();
   const { t, format } = useWords();
   const fences = useValue(session.fences);
+  const nearTown = useNearTown();
   const waiting = isFailed ? '' : t('loading');
   // No live region: a replay changes the text ten times a second.
   return (
     <p className="lead answer">
-      {fix === undefined ? waiting : placeInWords(fix, atMs, fences, t, format)}
+      {fix === undefined ? waiting : placeInWords(fix, atMs, fences, t, format, nearTown)}
+      {alerts
+        .filter(({ ts }) => ts === atMs)
+        .map((alert) => (
+          <b key={alert.event_id}>{sentence(alert, t, format)}</b>
+        ))}
     </p>
   );
 }

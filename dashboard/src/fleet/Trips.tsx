@@ -1,15 +1,18 @@
-// Trips with their places. Each one leads to its way on the map.
+// Trips in their order, with the stops between them. Each trip leads to its way on the map.
 
 import { useAddresses } from '../addresses/useAddresses';
+import { useNearTown } from '../addresses/useNearTown';
 import type { Trip } from '../api/types';
 import { useShared } from '../context';
-import { unnamedEnds } from '../fences/places';
+import { NamePlace } from '../fences/NamePlace';
+import { type Place, nameOrCoordinates, unnamedEnds } from '../fences/places';
 import { useWords } from '../settings';
 import { CompleteSince } from '../ui/CompleteSince';
+import { StatusMark } from '../ui/StatusMark';
 import { useValue } from '../ui/observable';
 import type { Entries } from './past';
 import { pastLink } from './replay';
-import { tripInWords, wayInWords } from './words';
+import { timesInWords, wayInWords } from './words';
 
 interface Props {
   vehicleKey: string;
@@ -28,31 +31,56 @@ export function Trips({ vehicleKey, trips, none, dayMs, chosen, onChoose }: Prop
   const { t, format } = useWords();
   const fences = useValue(session.fences);
   const { addressOf } = useAddresses(unnamedEnds(trips?.data ?? [], fences));
+  const nearTown = useNearTown();
   if (!trips) return null;
+  const wordsOf = (place: Place) => addressOf(place) ?? nearTown(place);
+  const stop = (place: Place, seconds: number | null) => (
+    <div className="stop">
+      <StatusMark status="parked" />
+      <span>{nameOrCoordinates(place, fences, wordsOf)}</span>
+      {seconds ? (
+        <span className="quiet">
+          {t('trip.stop', { duration: format.duration(seconds * 1000) })}
+        </span>
+      ) : null}
+      <NamePlace place={place} />
+    </div>
+  );
   const words = (trip: Trip) => (
     <>
-      <b>{wayInWords(trip, fences, t, addressOf)}</b>
-      <span className="quiet">{tripInWords(trip, t, format, dayMs)}</span>
+      <b>{timesInWords(trip, t, format, dayMs)}</b>
+      {trip.end && <span className="quiet">{format.duration(trip.end.ts - trip.start.ts)}</span>}
+      <b className="distance">{format.distance(trip.distance_m)}</b>
+      {trip.carried && <small>{t('trip.carried')}</small>}
+      {trip.estimated && <small>{t('trip.estimated')}</small>}
+      <span className="hidden">{wayInWords(trip, fences, t, wordsOf)}</span>
     </>
   );
   return (
     <>
       {!trips.data.length && trips.completeSinceMs === null && <p className="quiet">{none}</p>}
-      <ul className="trips">
-        {trips.data.map((trip) => (
-          <li key={trip.start.ts}>
+      <ol className="trips">
+        {trips.data.map((trip, at) => (
+          <li key={trip.start.ts} className={trip.carried ? 'carried' : undefined}>
+            {at === 0 && stop(trip.start, null)}
             {onChoose ? (
-              <button type="button" aria-pressed={trip === chosen} onClick={() => onChoose(trip)}>
+              <button
+                type="button"
+                className="trip"
+                aria-pressed={trip === chosen}
+                onClick={() => onChoose(trip)}
+              >
                 {words(trip)}
               </button>
             ) : (
-              <a className="button" href={pastLink(vehicleKey, trip.start.ts, true)}>
+              <a className="button trip" href={pastLink(vehicleKey, trip.start.ts, true)}>
                 {words(trip)}
               </a>
             )}
+            {trip.end && stop(trip.end, trip.stop_s)}
           </li>
         ))}
-      </ul>
+      </ol>
       <CompleteSince ms={trips.completeSinceMs} />
     </>
   );

@@ -3,6 +3,7 @@
 import { type ReactNode, useEffect, useRef, useState } from 'react';
 
 import { NearAddress } from '../addresses/NearAddress';
+import { useNearTown } from '../addresses/useNearTown';
 import { call, segment } from '../api/client';
 import { useRead } from '../api/queries';
 import type { DescribedVehicle, ExplainedFix, Page } from '../api/types';
@@ -10,21 +11,23 @@ import { HOUR_MS, useAlertsCompleteSince } from '../alerts/earlier';
 import { sentence } from '../alerts/words';
 import { useShared } from '../context';
 import { CustomerLinks } from '../customer/CustomerLinks';
+import { NamePlace } from '../fences/NamePlace';
 import { boxAround } from '../geo/geo';
 import { DAY_MS, EARLIEST_DATE, addDays, clockTimeOf, dateOf, momentOf } from '../i18n/calendar';
 import { link, useRoute } from '../route';
 import { useWords } from '../settings';
 import { CompleteSince } from '../ui/CompleteSince';
 import { Icon } from '../ui/Icon';
-import { StatusMark } from '../ui/StatusMark';
 import { useNow } from '../ui/clock';
 import { ErrorText, NodeWords } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { About, DescribeButton } from '../vehicles/About';
 import { Commands } from '../vehicles/Commands';
 import { VehicleIcon } from '../vehicles/VehicleIcon';
+import { OpenAlerts } from './OpenAlerts';
 import { type Moment, PastDay } from './PastDay';
 import { Trips } from './Trips';
+import { useCritical } from './critical';
 import { lastHours, pathOf, readTrips, usePast } from './past';
 import { pastLink } from './replay';
 import { TRAIL_HOURS, readTrail, trailPoints } from './trail';
@@ -44,20 +47,30 @@ export function VehicleDetails({ name, vehicle, description }: Props) {
   const { t } = useWords();
   const asked = momentIn(useRoute().query);
   const back = t(asked ? 'earlier.back' : 'fleet.back');
-  const named = vehicle ?? description;
+  const critical = useCritical().get(name) ?? [];
   return (
-    <div className="details">
+    <div className="details vehicle">
       <div className="title">
         <a className="plain" href={link('fleet', asked && name)} aria-label={back} title={back}>
           <Icon name="back" />
         </a>
-        <VehicleIcon icon={description?.icon} />
+        <VehicleIcon
+          icon={description?.icon}
+          status={vehicle && !asked ? statusOf(vehicle) : undefined}
+          isCritical={critical.length > 0}
+        />
         <h1>{description?.name ?? vehicle?.device ?? name}</h1>
-        {vehicle && !asked && <StatusMark status={statusOf(vehicle)} label />}
-        {!asked && named && <DescribeButton of={named} description={description} />}
       </div>
+      <OpenAlerts alerts={critical} />
       {vehicle ? <Known vehicle={vehicle} asked={asked} /> : <Unknown name={name} />}
-      {!vehicle && <About description={description} />}
+      {!vehicle && description && (
+        <>
+          <About description={description} />
+          <div className="tools">
+            <DescribeButton of={description} description={description} />
+          </div>
+        </>
+      )}
     </div>
   );
 }
@@ -100,6 +113,7 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
   const { t, format, zone } = useWords();
   const now = useNow();
   const fences = useValue(session.fences);
+  const nearTown = useNearTown();
   return (
     <>
       {sentences(vehicle, fences, t, format, now).map((text, at) => (
@@ -107,10 +121,17 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
           {text}
         </p>
       ))}
+      <p className="links">
+        {!vehicle.fences.length && nearTown(vehicle.fix)}
+        {!vehicle.isMoving && <NamePlace place={vehicle.fix} />}
+      </p>
       <NearAddress place={vehicle.fix} />
       <About description={vehicle.description} />
+      <div className="tools">
+        <CustomerLinks vehicle={vehicle} />
+        <DescribeButton of={vehicle} description={vehicle.description} />
+      </div>
       <MapTools vehicle={vehicle} />
-      <CustomerLinks vehicle={vehicle} />
       <Section title={t('earlier.title')}>
         <div className="tools">
           <a className="button" href={pastLink(vehicle.key, now)}>
@@ -203,14 +224,8 @@ function MapTools({ vehicle }: { vehicle: Vehicle }) {
         </button>
         <TrailHours hours={hours} onChoose={setHours} />
         {track && track.length > 1 && (
-          <button
-            type="button"
-            className="plain"
-            onClick={showTrail}
-            aria-label={t('vehicle.showTrail')}
-            title={t('vehicle.showTrail')}
-          >
-            <Icon name="all" size={18} />
+          <button type="button" onClick={showTrail}>
+            <Icon name="all" size={18} /> {t('vehicle.showTrail')}{' '}
           </button>
         )}
       </div>
@@ -260,10 +275,7 @@ function LastTrips({ vehicle: { key } }: { vehicle: Vehicle }) {
   const { session } = useShared();
   const { t } = useWords();
   const [isOpen, setOpen] = useState(false);
-  const read = async (signal: AbortSignal) => {
-    const trips = await readTrips({ key }, lastHours(24), signal);
-    return { ...trips, data: trips.data.toReversed() };
-  };
+  const read = (signal: AbortSignal) => readTrips({ key }, lastHours(24), signal);
   const { answer, error } = usePast(session, isOpen ? ['last trips', key] : null, read);
   return (
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>
@@ -277,6 +289,7 @@ function LastTrips({ vehicle: { key } }: { vehicle: Vehicle }) {
 function Explained({ path }: { path: string }) {
   const { t, format } = useWords();
   const [isOpen, setOpen] = useState(false);
+  const [hasDetails, setDetails] = useState(false);
   const { data: page, error } = useRead({
     queryKey: ['explained', path],
     queryFn: ({ signal }) => call<Page<ExplainedFix>>(path, { signal }),
@@ -288,11 +301,17 @@ function Explained({ path }: { path: string }) {
       <summary>{t('vehicle.explain')}</summary>
       {error && <p className="error">{error}</p>}
       {data?.length === 0 && <p className="quiet">{t('vehicle.noFixes')}</p>}
+      {Boolean(data?.length) && (
+        <label className="check quiet">
+          <input type="checkbox" checked={hasDetails} onChange={() => setDetails(!hasDetails)} />
+          {t('vehicle.explain.details')}
+        </label>
+      )}
       <ul className="lines">
         {data?.toReversed().map((fix, at) => (
           <li key={at}>
             <time>{format.time(fix.heard)}</time> {resultInWords(fix, t)}
-            <NodeWords texts={[fix.detail]} />
+            {hasDetails && <NodeWords texts={[fix.detail]} />}
           </li>
         ))}
       </ul>

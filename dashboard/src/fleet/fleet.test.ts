@@ -66,3 +66,19 @@ it('the map hears of changed vehicles only, and the counts stay right', () => {
   expect(heard).toHaveLength(3);
   expect(fleet.snapshot.get().counts).toEqual({ moving: 1, parked: 1, offline: 0 });
 });
+
+it.each([
+  ['Autobús', 'autobus'],
+  ['Autobus', 'AUTOBÚS'],
+  ['Autobu\u0301s', 'autobús'],
+  ['Łódź', 'lodz'],
+  ['Straße', 'strasse'],
+  ['İzmir', 'izmir'],
+  ['Ёлка', 'елка'],
+])('%s is found by %s, in each field', (stored, typed) => {
+  const fields = ['driver', 'group', 'name', 'plate'];
+  const fleet = new Fleet();
+  fleet.replace([...fields, stored, 'other'].map((name) => device(name)));
+  fleet.describe(new Map(fields.map((field) => [field, { device: field, [field]: stored }])));
+  expect(new Set(search(fleet.snapshot.get(), typed, null))).toEqual(new Set([...fields, stored]));
+});

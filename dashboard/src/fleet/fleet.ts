@@ -63,6 +63,10 @@ export class Fleet {
 
   get = (key: string): Vehicle | undefined => this.vehicles.get(key);
 
+  /** The name that people use for a device. */
+  nameOf = (named: { device: string; region: string }): string =>
+    this.descriptions.get(keyOf(named, this.keyForm))?.name ?? named.device;
+
   /**
    * Calls `listener` at once with the keys of vehicles that came, changed or went; first with those
    * of all vehicles. Returns a function that ends this.

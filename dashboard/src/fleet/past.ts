@@ -4,13 +4,15 @@ import { type QueryKey, hashKey } from '@tanstack/react-query';
 
 import { Refused, call, list, segment } from '../api/client';
 import { useRead } from '../api/queries';
-import type { Position, Trip } from '../api/types';
+import type { Alert, Position, Trip } from '../api/types';
 import { DAY_MS } from '../i18n/calendar';
 import type { Session } from '../live/session';
 import { useValue } from '../ui/observable';
 
 /** Time before the next attempt after a failure. */
 const AGAIN_MS = 5000;
+/** The alerts that are read for one day of a vehicle. */
+const ALERTS_MAX = 2000;
 
 export interface Named {
   /** The id of the device. The region comes first, if regions separate equal names. */
@@ -67,6 +69,12 @@ export async function readTrips(
     data: data.filter(({ end }) => !end || end.ts >= period.sinceMs),
     completeSinceMs: completeSince(period, logSinceMs),
   };
+}
+
+export async function readAlerts(vehicle: Named, period: Period, signal: AbortSignal) {
+  const [device, query] = partsOf(vehicle);
+  const path = `alerts?device=${device}&${query}&${queryOf(period)}&order=newest`;
+  return (await list<Alert>(path, { max: ALERTS_MAX, signal })).data.reverse();
 }
 
 /** The last position up to a time; null if the history has none. */

@@ -1,7 +1,7 @@
 // The way of a vehicle in the last hours, or on an earlier day.
 
 import { list } from '../api/client';
-import type { EnrichedPosition, Fix } from '../api/types';
+import type { EnrichedPosition, Fix, Trip } from '../api/types';
 import { type Entries, type Named, type Period, completeSince, pathOf, queryOf } from './past';
 
 export const TRAIL_HOURS = [1, 6, 24] as const;
@@ -12,6 +12,8 @@ const TIMES = 12;
 export interface TrailPoint {
   at: [number, number];
   time: string;
+  /** Whether the vehicle was carried to this point. */
+  isCarried: boolean;
 }
 
 export async function readTrail(
@@ -33,12 +35,15 @@ export function trailPoints(
   track: Fix[],
   last: { lon: number; lat: number; ts: number } | null,
   time: (ms: number) => string,
+  trips: Trip[] = [],
 ): TrailPoint[] {
   const newest = track.at(-1)?.ts ?? 0;
   const all = last && last.ts > newest ? [...track, last] : track;
   const step = Math.max(1, Math.ceil(all.length / TIMES));
+  const carried = trips.filter((trip) => trip.carried);
   return all.map(({ lon, lat, ts }, at) => ({
     at: [lon, lat],
     time: at % step === 0 ? time(ts) : '',
+    isCarried: carried.some(({ start, end }) => start.ts < ts && ts <= (end?.ts ?? ts)),
   }));
 }

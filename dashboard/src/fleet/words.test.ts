@@ -63,7 +63,11 @@ it('a trip is named after its places', () => {
   const depot = [{ ...fences[0]!, properties: { name: 'Depot 3', radius_m: 100 } }];
   const [start, away] = [0, 1].map((lat) => ({ ts: 0, lat, lon: 0 }));
   const way = (end: Trip['end']) =>
-    wayInWords({ start: start!, end, distance_m: 0, stop_s: null }, depot, translator('en'));
+    wayInWords(
+      { start: start!, end, distance_m: 0, stop_s: null } as Trip,
+      depot,
+      translator('en'),
+    );
   expect([away!, start!, null].map(way)).toEqual([
     'Depot 3 to 1.00000, 0.00000',
     'Depot 3 to Depot 3',

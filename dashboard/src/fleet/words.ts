@@ -94,13 +94,11 @@ export function factsOf(vehicle: Vehicle, t: Translate, format: Format): [string
   return facts.filter((fact): fact is [string, string] => Boolean(fact[1]));
 }
 
-/** The times and the length of a trip. Times of the day `dayMs`, by default today, have no date. */
-export function tripInWords(trip: Trip, t: Translate, format: Format, dayMs?: number): string {
-  const from = format.time(trip.start.ts, dayMs);
-  const values = { from, distance: format.distance(trip.distance_m) };
-  return trip.end
-    ? t('trip.done', { ...values, to: format.time(trip.end.ts, trip.start.ts) })
-    : t('trip.running', values);
+/** The times of a trip. Those of the day `dayMs`, by default today, have no date. */
+export function timesInWords(trip: Trip, t: Translate, format: Format, dayMs?: number): string {
+  const from = `${trip.estimated ? '≈\u00a0' : ''}${format.time(trip.start.ts, dayMs)}`;
+  if (!trip.end) return t('trip.running', { from });
+  return `${from} – ${format.time(trip.end.ts, dayMs)}`;
 }
 
 /** Such as "Depot North to Espoo". */
@@ -122,14 +120,17 @@ export function placeInWords(
   fences: Fence[],
   t: Translate,
   format: Format,
+  nearTown: AddressOf,
 ): string {
   const time = format.clock(atMs);
   if (!fix) return t('earlier.none', { time });
   const name = placeName(fix, fences);
   const duration = format.duration(atMs - fix.ts);
-  const values = { time, duration, place: coordinates(fix), name: name ?? '' };
   const age = atMs - fix.ts < PLACE_MAX_AGE_MS ? 'place' : 'lastPlace';
-  return t(`earlier.${age}${name === null ? '' : '.in'}`, values);
+  if (name !== null) return t(`earlier.${age}.in`, { time, duration, name });
+  const place = nearTown(fix);
+  if (place !== null) return t(`earlier.${age}.near`, { time, duration, place });
+  return t(`earlier.${age}`, { time, duration, place: coordinates(fix) });
 }
 
 const REFUSALS = [

@@ -4,11 +4,15 @@ import { useEffect, useRef } from 'react';
 
 import type { Reach } from '../api/failover';
 import { useShared } from '../context';
+import { useCritical } from '../fleet/critical';
 import { boxOfAll } from '../fleet/fleet';
 import { go, hasMap, link, useRoute } from '../route';
 import { settings, useWords } from '../settings';
+import { Icon } from '../ui/Icon';
+import { PanelGrip } from '../ui/PanelGrip';
 import { useValue } from '../ui/observable';
 import { Credit, tilesOf } from './Credit';
+import { NoStreets } from './NoStreets';
 import { type MapController, type Options, createMap } from './controller';
 import type { Theme } from './theme';
 import { tileFailure } from './tiles';
@@ -24,7 +28,8 @@ export function MapPane({ theme, reach, onChange }: Props) {
   const { session, map, isMapMissing } = useShared();
   const { t } = useWords();
   const { units } = useValue(settings);
-  const { page } = useRoute();
+  const { page, item, query } = useRoute();
+  const critical = useCritical();
   const config = useValue(session.config);
   const fences = useValue(session.fences);
   const container = useRef<HTMLDivElement>(null);
@@ -55,14 +60,32 @@ export function MapPane({ theme, reach, onChange }: Props) {
   useEffect(() => map?.setUnits(units), [map, units]);
   useEffect(() => map?.setFences(fences), [map, fences]);
   useEffect(() => map?.show(session.fleet), [map, session]);
+  useEffect(() => map?.setCritical(critical.keys()), [map, critical]);
   useFirstView();
   return (
-    <div className="map" hidden={!hasMap(page)}>
-      <div ref={container} className="canvas" />
-      <Credit source={config?.dashboard} />
-      <TileProblem />
-      {isMapMissing && <p className="no-map">{t('map.missing')}</p>}
-    </div>
+    <>
+      <div className="map" hidden={!hasMap(page)}>
+        <div ref={container} className="canvas" />
+        <Credit source={config?.dashboard} />
+        <NoStreets source={config?.dashboard} />
+        {map && !query.has('at') && <ShowAll map={map} />}
+        <TileProblem />
+        {isMapMissing && <p className="no-map">{t('map.missing')}</p>}
+      </div>
+      {/* Another vehicle, alert or drawing needs the map, so the panel goes back. */}
+      {hasMap(page) && <PanelGrip key={`${page} ${item} ${query.has('draw')}`} />}
+    </>
+  );
+}
+
+function ShowAll({ map }: { map: MapController }) {
+  const { fleet } = useShared().session;
+  const { t } = useWords();
+  const show = () => map.fit(boxOfAll(fleet.snapshot.get().vehicles));
+  return (
+    <button type="button" className="small show-all" onClick={show}>
+      <Icon name="all" size={16} /> {t('fleet.showAll')}
+    </button>
   );
 }
 

@@ -24,6 +24,7 @@ import { type Box, boxAround, isOnGlobe } from '../geo/geo';
 import type { Units } from '../i18n/format';
 import { towns, world } from './base';
 import { putIcons } from './icons';
+import type { Marker } from './markers';
 import { shapesOf, trailShapes } from './shapes';
 import { NOTHING, type Tiles, archiveOf, rasterLayer, styleOf } from './style';
 import { PALETTES, type Theme } from './theme';
@@ -204,12 +205,18 @@ export class MapController {
     this.vehicles.choose(vehicle);
   }
 
-  /** Shows one vehicle without a name, on a map that has no fleet. */
-  showOnly(at: Position, look: { icon: string; course: number }): void {
-    this.put('chosen', collection([pointAt(at, { ...look, name: '' })]));
+  /** Shows these vehicles in red, above all others. */
+  setCritical(vehicles: Iterable<string>): void {
+    this.vehicles.setCritical(new Set(vehicles));
   }
 
-  /** Hides the present vehicles until the returned function is called. */
+  /** Shows a vehicle of the past or of a customer, until the returned function is called. */
+  showSingle(at: Position, marker: Marker): () => void {
+    this.put('single', collection([pointAt(at, { ...marker, name: '' })]));
+    return () => this.put('single', NOTHING);
+  }
+
+  /** Hides the present vehicles, except critical ones, until the returned function is called. */
   hideVehicles(): () => void {
     const show = (areShown: boolean) =>
       void this.ready.then(() => this.showLayers('vehicles', areShown));
@@ -220,7 +227,10 @@ export class MapController {
   /** Shows the vehicles of a fleet, and follows them until the returned function is called. */
   show(fleet: Fleet): () => void {
     this.vehicleOf = fleet.get;
-    return fleet.follow((keys) => this.vehicles.change(keys));
+    return fleet.follow((keys) => {
+      this.vehicles.setFleetSize(fleet.size);
+      this.vehicles.change(keys);
+    });
   }
 
   private movingVehicles(): MovingVehicles {
@@ -230,7 +240,7 @@ export class MapController {
       zoom: () => this.map.getZoom(),
       isDrawn: () => this.map.isSourceLoaded('vehicles'),
       send: (difference) => void source().updateData(difference),
-      sendChosen: (features) => this.put('chosen', collection(features)),
+      sendApart: (features) => this.put('apart', collection(features)),
     });
   }
 
@@ -304,7 +314,7 @@ export class MapController {
   }
 
   /** Draws rings around positions. */
-  mark(positions: Position[]): void {
+  private mark(positions: Position[]): void {
     this.put('marks', collection(positions.map((at) => pointAt(at, {}))));
   }
 
@@ -315,7 +325,7 @@ export class MapController {
       [at.x + PICK_PX, at.y + PICK_PX],
     ];
     const [vehicle] = this.map.queryRenderedFeatures(near, {
-      layers: ['chosen', 'vehicles', 'clusters'],
+      layers: ['apart', 'vehicles', 'small-vehicles', 'clusters'],
     });
     const cluster = vehicle?.properties['cluster_id'] as number | undefined;
     if (vehicle && cluster !== undefined) {
@@ -336,7 +346,8 @@ export class MapController {
     const duration = motionMs(600);
     // The map may have been hidden until now.
     this.map.resize();
-    this.map.fitBounds(box, { padding: PADDING_PX, maxZoom: FIT_ZOOM_MAX, duration });
+    const padding = Math.min(PADDING_PX, this.map.getContainer().clientHeight / 8);
+    this.map.fitBounds(box, { padding, maxZoom: FIT_ZOOM_MAX, duration });
   }
 
   /** Moves only if a box is not on the screen, or too small to see on it. */

@@ -68,6 +68,27 @@ it('a fence and a trail over 180° do not go around the world', () => {
   expect(ring.coordinates[0]!.slice(0, 2)).toEqual(flat);
   expect(corridors.features[0]!.geometry).toMatchObject({ coordinates: flat });
   expect(labels.features[0]!.geometry).toMatchObject({ coordinates: [179.5, -17.5] });
-  const points = fiji.slice(0, 2).map((at) => ({ at: at as [number, number], time: '' }));
+  const points = fiji
+    .slice(0, 2)
+    .map((at) => ({ at: at as [number, number], time: '', isCarried: false }));
   expect(trailShapes(points).trail.features[0]!.geometry).toMatchObject({ coordinates: flat });
+});
+
+it('a carried part of a way is a line of its own, which joins its neighbours', () => {
+  const { trail } = trailShapes(
+    [false, false, true, true, false].map((isCarried, lon) => ({
+      at: [lon, 0],
+      time: '',
+      isCarried,
+    })),
+  );
+  const parts = trail.features.map(({ properties, geometry }) => [
+    properties!['isCarried'],
+    (geometry as GeoJSON.LineString).coordinates.map(([lon]) => lon),
+  ]);
+  expect(parts).toEqual([
+    [false, [0, 1]],
+    [true, [1, 2, 3]],
+    [false, [3, 4]],
+  ]);
 });

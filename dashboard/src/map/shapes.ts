@@ -24,6 +24,12 @@ const collection = (features: Feature[]): FeatureCollection => ({
   features,
 });
 
+const propertiesOf = (fence: Fence) => ({
+  id: idOf(fence),
+  name: nameOf(fence),
+  isPlace: fence.properties?.['place_only'] === true,
+});
+
 export function shapesOf(fences: Fence[]): FenceShapes {
   const parts = fences.flatMap((fence) =>
     partsOf(fence.geometry).map((part) => ({ fence, geometry: flattenFence(part) })),
@@ -31,7 +37,7 @@ export function shapesOf(fences: Fence[]): FenceShapes {
   const areas: Feature[] = [];
   const corridors: Feature[] = [];
   for (const { fence, geometry } of parts) {
-    const properties = { id: idOf(fence), name: nameOf(fence) };
+    const properties = propertiesOf(fence);
     if (geometry.type === 'LineString' || geometry.type === 'MultiLineString') {
       const width = widthAtZoom0(Number(fence.properties?.['buffer_m'] ?? 0), geometry.coordinates);
       corridors.push({ type: 'Feature', properties: { ...properties, width }, geometry });
@@ -46,21 +52,25 @@ export function shapesOf(fences: Fence[]): FenceShapes {
   };
 }
 
-/** The way of a vehicle, and its points with their times. */
+/** The way of a vehicle in driven and carried parts, and its points with their times. */
 export function trailShapes(
   points: TrailPoint[],
 ): Record<'trail' | 'trailPoints', FeatureCollection> {
-  const way: Feature = {
-    type: 'Feature',
-    properties: {},
-    geometry: { type: 'LineString', coordinates: unwrap(points.map(({ at }) => at)) },
-  };
+  const line = unwrap(points.map(({ at }) => at));
+  const ways: Feature[] = [];
+  for (let first = 0, last = 1; last < points.length; last += 1) {
+    const { isCarried } = points[last]!;
+    if (points[last + 1]?.isCarried === isCarried) continue;
+    const geometry: Geometry = { type: 'LineString', coordinates: line.slice(first, last + 1) };
+    ways.push({ type: 'Feature', properties: { isCarried }, geometry });
+    first = last;
+  }
   const times = points.map(({ at, time }): Feature => ({
     type: 'Feature',
     properties: { time },
     geometry: { type: 'Point', coordinates: at },
   }));
-  return { trail: collection(points.length > 1 ? [way] : []), trailPoints: collection(times) };
+  return { trail: collection(ways), trailPoints: collection(times) };
 }
 
 const partsOf = (geometry: Geometry): Geometry[] =>
@@ -85,6 +95,6 @@ function label(fence: Fence): Feature[] {
   const box = boxOfFence({ ...fence, geometry: flattenFence(fence.geometry) });
   if (!box) return [];
   const middle = [(box[0] + box[2]) / 2, (box[1] + box[3]) / 2];
-  const properties = { id: idOf(fence), name: nameOf(fence) };
+  const properties = propertiesOf(fence);
   return [{ type: 'Feature', properties, geometry: { type: 'Point', coordinates: middle } }];
 }

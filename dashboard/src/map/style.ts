@@ -9,6 +9,7 @@ import type {
   StyleSpecification,
 } from 'maplibre-gl';
 
+import { fleetLayers, ringedLayers } from './markers';
 import type { Palette, Theme } from './theme';
 import { PALETTES } from './theme';
 
@@ -17,7 +18,6 @@ export const NOTHING: FeatureCollection = { type: 'FeatureCollection', features:
  * Up to this zoom, groups of near vehicles are counted together. Smaller groups can be told apart.
  */
 const CLUSTERS = { cluster: true, clusterMaxZoom: 12, clusterRadius: 36, clusterMinPoints: 4 };
-const NAMES_ZOOM = 12.5;
 export const FONT = ['sans-serif'];
 
 export interface Tiles {
@@ -46,7 +46,7 @@ const trueWidth = (): DataDrivenPropertyValueSpecification<number> => [
   ['*', ['get', 'width'], 2 ** 24],
 ];
 
-const chosenOr = (chosen: string, other: string): ExpressionSpecification => [
+const chosenOr = (chosen: string, other: ExpressionSpecification): ExpressionSpecification => [
   'case',
   ['boolean', ['feature-state', 'chosen'], false],
   chosen,
@@ -74,7 +74,8 @@ export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
       trailPoints: geojson(),
       marks: geojson(),
       vehicles: geojson({ ...CLUSTERS, promoteId: 'key' }),
-      chosen: geojson(),
+      single: geojson(),
+      apart: geojson(),
       ...(raster && { tiles: raster }),
     },
     layers: [
@@ -82,7 +83,9 @@ export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
       ...fenceLayers(palette),
       ...trailLayers(palette),
       ...clusterLayers(palette),
-      ...vehicleLayers(palette),
+      ...fleetLayers(palette),
+      ...ringedLayers('single', palette),
+      ...ringedLayers('apart', palette),
     ],
   };
 }
@@ -157,26 +160,28 @@ function placeNames(palette: Palette): LayerSpecification {
 }
 
 function fenceLayers(palette: Palette): LayerSpecification[] {
-  const color = chosenOr(palette.chosen, palette.fence);
+  const isPlace: ExpressionSpecification = ['get', 'isPlace'];
+  const own: ExpressionSpecification = ['case', isPlace, palette.place, palette.fence];
+  const color = chosenOr(palette.chosen, own);
   return [
     {
       id: 'areas',
       type: 'fill',
       source: 'areas',
-      paint: { 'fill-color': color, 'fill-opacity': 0.06 },
+      paint: { 'fill-color': color, 'fill-opacity': ['case', isPlace, 0.02, 0.08] },
     },
     {
       id: 'area-lines',
       type: 'line',
       source: 'areas',
-      paint: { 'line-color': color, 'line-width': 1.8, 'line-opacity': 0.85 },
+      paint: { 'line-color': color, 'line-width': 1, 'line-opacity': ['case', isPlace, 0.45, 0.8] },
     },
     {
       id: 'corridors',
       type: 'line',
       source: 'corridors',
       layout: { 'line-cap': 'round', 'line-join': 'round' },
-      paint: { 'line-color': color, 'line-width': trueWidth(), 'line-opacity': 0.18 },
+      paint: { 'line-color': color, 'line-width': trueWidth(), 'line-opacity': 0.12 },
     },
     {
       id: 'corridor-lines',
@@ -184,7 +189,7 @@ function fenceLayers(palette: Palette): LayerSpecification[] {
       source: 'corridors',
       paint: {
         'line-color': color,
-        'line-width': 1.5,
+        'line-width': 1,
         'line-dasharray': [4, 2],
         'line-opacity': 0.85,
       },
@@ -197,11 +202,12 @@ function fenceLayers(palette: Palette): LayerSpecification[] {
       layout: {
         'text-field': ['get', 'name'],
         'text-font': FONT,
-        'text-size': 12,
-        'text-padding': 6,
+        'text-size': 11,
+        'text-variable-anchor': ['center', 'bottom', 'top'],
+        'text-radial-offset': 2.4,
       },
       paint: {
-        'text-color': palette.fence,
+        'text-color': own,
         'text-halo-color': palette.halo,
         'text-halo-width': 1.6,
       },
@@ -223,7 +229,15 @@ function trailLayers(palette: Palette): LayerSpecification[] {
       type: 'line',
       source: 'trail',
       layout: { 'line-cap': 'round', 'line-join': 'round' },
+      filter: ['!', ['get', 'isCarried']],
       paint: { 'line-color': palette.chosen, 'line-width': 3.5 },
+    },
+    {
+      id: 'trail-carried',
+      type: 'line',
+      source: 'trail',
+      filter: ['get', 'isCarried'],
+      paint: { 'line-color': palette.place, 'line-width': 3, 'line-dasharray': [2, 1.5] },
     },
     {
       id: 'trail-points',
@@ -296,65 +310,6 @@ function clusterLayers(palette: Palette): LayerSpecification[] {
         'text-ignore-placement': true,
       },
       paint: { 'text-color': palette.clusterText },
-    },
-  ];
-}
-
-function vehicleLayers(palette: Palette): LayerSpecification[] {
-  const name = {
-    'text-field': ['step', ['zoom'], '', NAMES_ZOOM, ['get', 'name']] as ExpressionSpecification,
-    'text-font': FONT,
-    'text-size': 12,
-    'text-anchor': 'top' as const,
-    'text-offset': [0, 1] as [number, number],
-    'text-optional': true,
-  };
-  const icon = {
-    'icon-image': ['get', 'icon'] as ExpressionSpecification,
-    'icon-rotation-alignment': 'map' as const,
-    'icon-rotate': ['get', 'course'] as ExpressionSpecification,
-    'icon-allow-overlap': true,
-    'icon-ignore-placement': true,
-  };
-  const text = {
-    'text-color': palette.place,
-    'text-halo-color': palette.halo,
-    'text-halo-width': 1.6,
-  };
-  return [
-    {
-      id: 'vehicles',
-      type: 'symbol',
-      source: 'vehicles',
-      filter: ['!', isCluster],
-      layout: { ...icon, ...name },
-      paint: text,
-    },
-    {
-      id: 'chosen-ring',
-      type: 'circle',
-      source: 'chosen',
-      paint: {
-        'circle-radius': 19,
-        'circle-color': palette.chosen,
-        'circle-opacity': 0.2,
-        'circle-stroke-width': 2.5,
-        'circle-stroke-color': palette.chosen,
-      },
-    },
-    {
-      id: 'chosen',
-      type: 'symbol',
-      source: 'chosen',
-      layout: {
-        ...icon,
-        ...name,
-        'text-field': ['get', 'name'],
-        'text-size': 14,
-        'text-offset': [0, 1.6],
-        'text-allow-overlap': true,
-      },
-      paint: { ...text, 'text-color': palette.chosen },
     },
   ];
 }

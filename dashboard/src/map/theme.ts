@@ -9,6 +9,8 @@ export interface Palette {
   land: string;
   border: string;
   place: string;
+  /** The names of vehicles. */
+  name: string;
   halo: string;
   fence: string;
   chosen: string;
@@ -25,9 +27,10 @@ export const PALETTES: Record<Theme, Palette> = {
     land: '#f5f4f0',
     border: '#b9b5aa',
     place: '#565d66',
+    name: '#17202a',
     halo: '#f5f4f0',
-    fence: '#6a4fc4',
-    chosen: '#c2410c',
+    fence: '#6b5f9e',
+    chosen: '#0b6a9c',
     alert: '#c0271d',
     cluster: '#22303f',
     clusterText: '#ffffff',
@@ -39,10 +42,11 @@ export const PALETTES: Record<Theme, Palette> = {
     land: '#1d252e',
     border: '#46525f',
     place: '#a9b4c0',
+    name: '#f2f5f9',
     halo: '#1d252e',
-    fence: '#b3a1ff',
-    chosen: '#ff9b5e',
-    alert: '#ff8b80',
+    fence: '#a79fd0',
+    chosen: '#5cc8f5',
+    alert: '#ff6b5e',
     cluster: '#d9e2ec',
     clusterText: '#12161c',
     status: { moving: '#41cf9b', parked: '#7fb0ff', offline: '#96a1ad' },

@@ -19,7 +19,7 @@ function stage({ zoom = 14 } = {}) {
       zoom: () => map.zoom,
       isDrawn: () => map.isDrawn,
       send: (difference) => sent.push(difference),
-      sendChosen: (all) => chosen.push(all.map((one) => String(one.properties!['key']))),
+      sendApart: (all) => chosen.push(all.map((one) => String(one.properties!['key']))),
     },
     (task) => frames.push(task),
   );
@@ -106,4 +106,29 @@ it('the chosen vehicle is drawn apart', () => {
   vehicles.choose(null);
   expect(play()).toEqual([[1, 0]]);
   expect(chosen).toEqual([['a'], ['a'], []]);
+});
+
+it('a critical vehicle stays out of the clusters until it is acknowledged', () => {
+  const { vehicles, move, play, chosen } = stage({ zoom: 3 });
+  // The alert may be known before the vehicle.
+  vehicles.setCritical(new Set(['v1']));
+  play();
+  move(keys, 60);
+  expect(play(120)).toEqual([[COUNT - 1, 0]]);
+  expect(chosen.at(-1)).toEqual(['v1']);
+  vehicles.choose('v1');
+  vehicles.setCritical(new Set(['v1', 'v2']));
+  expect(play(2)).toEqual([[0, 1]]);
+  expect(chosen.at(-1)).toEqual(['v1', 'v2']);
+  vehicles.setCritical(new Set());
+  expect(play(2)).toEqual([[1, 0]]);
+  expect(chosen.at(-1)).toEqual(['v1']);
+});
+
+it('all markers change once when a fleet becomes large', () => {
+  const { vehicles, move, play } = stage();
+  move(['a', 'b'], 60);
+  play();
+  const after = (size: number) => (vehicles.setFleetSize(size), play());
+  expect([200, 201, 202].map(after)).toEqual([[], [[2, 0]], []]);
 });

@@ -7,6 +7,7 @@
 import type { Feature } from 'geojson';
 
 import { type Vehicle, labelOf, statusOf } from '../fleet/vehicle';
+import { CRITICAL_MARKER, type Marker, largeMarker, smallMarker } from './markers';
 
 /** A part of a map may take this long to be drawn before the next difference is sent anyway. */
 const DRAWING_MAX_MS = 2000;
@@ -19,7 +20,8 @@ const FAST_MPS = 30;
 const STILL_MAX_MS = 1000;
 /** A movement below this distance is left out. */
 const STEP_PX = 0.5;
-const TURN_DEG = 5;
+/** A larger fleet has small markers: large ones would cover the map, and cost more to draw. */
+const LARGE_MARKERS_MAX = 200;
 const WORLD_PX = 512;
 const EQUATOR_M = 40_075_017;
 
@@ -35,34 +37,26 @@ export interface Target {
   /** Whether everything that was sent is on the screen. */
   isDrawn: () => boolean;
   send: (difference: Difference) => void;
-  /** Draws the chosen vehicle apart, so that no cluster hides it. */
-  sendChosen: (features: Feature[]) => void;
+  /** Draws the chosen vehicle and the critical ones apart, so that no cluster hides them. */
+  sendApart: (features: Feature[]) => void;
 }
 
 interface Look {
   name: string;
   lon: number;
   lat: number;
-  icon: string;
-  course: number;
+  marker: Marker;
 }
 
-function lookOf(vehicle: Vehicle): Look {
-  const { fix, courseDeg } = vehicle;
-  const status = statusOf(vehicle);
-  const isMoving = status === 'moving';
-  return {
-    name: labelOf(vehicle),
-    lon: fix.lon,
-    lat: fix.lat,
-    icon: isMoving && courseDeg === null ? 'moving-anywhere' : status,
-    course: isMoving ? Math.round((courseDeg ?? 0) / TURN_DEG) * TURN_DEG : 0,
-  };
+function lookOf(vehicle: Vehicle, markerOf: typeof largeMarker): Look {
+  const { fix, courseDeg, description } = vehicle;
+  const marker = markerOf(statusOf(vehicle), courseDeg, description?.icon);
+  return { name: labelOf(vehicle), lon: fix.lon, lat: fix.lat, marker };
 }
 
-const featureOf = ({ key }: Vehicle, { name, lon, lat, icon, course }: Look): Feature => ({
+const featureOf = ({ key }: Vehicle, { name, lon, lat, marker }: Look): Feature => ({
   type: 'Feature',
-  properties: { key, name, icon, course },
+  properties: { key, name, ...marker },
   geometry: { type: 'Point', coordinates: [lon, lat] },
 });
 
@@ -72,7 +66,9 @@ export class MovingVehicles {
   private readonly unseen = new Set<string>();
   private readonly drawn = new Map<string, Look>();
   private chosen: string | null = null;
-  private isChosenOld = false;
+  private isApartOld = false;
+  private critical: ReadonlySet<string> = new Set();
+  private markerOf = largeMarker;
   private isActive = false;
   private isPlanned = false;
   private sentAt: number | null = null;
@@ -100,7 +96,7 @@ export class MovingVehicles {
   change(keys: Iterable<string>): void {
     for (const key of keys) {
       this.waiting.add(key);
-      if (key === this.chosen) this.isChosenOld = true;
+      if (key === this.chosen) this.isApartOld = true;
     }
     this.plan();
   }
@@ -108,9 +104,25 @@ export class MovingVehicles {
   choose(key: string | null): void {
     const both = [this.chosen, key].filter((one) => one !== null);
     this.chosen = key;
-    this.isChosenOld = true;
+    this.isApartOld = true;
     this.isAwaited = true;
     this.change(both);
+  }
+
+  /** Takes the vehicles that have an open critical alert. */
+  setCritical(keys: ReadonlySet<string>): void {
+    const both = [...this.critical, ...keys];
+    this.critical = keys;
+    this.isApartOld = true;
+    this.isAwaited = true;
+    this.change(both);
+  }
+
+  setFleetSize(size: number): void {
+    const markerOf = size > LARGE_MARKERS_MAX ? smallMarker : largeMarker;
+    if (markerOf === this.markerOf) return;
+    this.markerOf = markerOf;
+    this.change(this.drawn.keys());
   }
 
   zoomed(): void {
@@ -129,14 +141,17 @@ export class MovingVehicles {
   private readonly frame = (now: number): void => {
     this.isPlanned = false;
     if (!this.isActive) return;
-    if (this.isChosenOld) this.drawChosen();
+    if (this.isApartOld) this.drawApart();
     if (this.isDrawing(now)) return this.plan();
     if (!this.waiting.size) return;
     if (now < this.restUntil && !this.isAwaited) return this.plan();
     this.isAwaited = false;
+    // Many vehicles may be critical, so they move at the pace of the fleet.
+    const hasCritical = [...this.critical].some((key) => this.waiting.has(key));
+    if (hasCritical) this.drawApart();
     const difference = this.difference();
-    if (!difference.add.length && !difference.remove.length) return;
-    this.target.send(difference);
+    if (difference.add.length || difference.remove.length) this.target.send(difference);
+    else if (!hasCritical) return;
     this.sentAt = now;
     this.plan();
   };
@@ -157,23 +172,30 @@ export class MovingVehicles {
     return Math.min((1000 * pixelM) / FAST_MPS, STILL_MAX_MS);
   }
 
-  private drawChosen(): void {
-    this.isChosenOld = false;
-    const vehicle = this.chosen === null ? undefined : this.target.vehicleOf(this.chosen);
-    this.target.sendChosen(vehicle ? [featureOf(vehicle, lookOf(vehicle))] : []);
+  private drawApart(): void {
+    this.isApartOld = false;
+    const keys = new Set(this.critical);
+    if (this.chosen !== null) keys.add(this.chosen);
+    const features = [...keys].flatMap((key) => {
+      const vehicle = this.target.vehicleOf(key);
+      const markerOf = this.critical.has(key) ? () => CRITICAL_MARKER : largeMarker;
+      return vehicle ? [featureOf(vehicle, lookOf(vehicle, markerOf))] : [];
+    });
+    this.target.sendApart(features);
   }
 
   private difference(): Difference {
     const difference: Difference = { remove: [], add: [] };
     const stepDeg = (STEP_PX * 360) / (WORLD_PX * 2 ** this.target.zoom());
     for (const key of this.waiting) {
-      const vehicle = key === this.chosen ? undefined : this.target.vehicleOf(key);
+      const isApart = key === this.chosen || this.critical.has(key);
+      const vehicle = isApart ? undefined : this.target.vehicleOf(key);
       const before = this.drawn.get(key);
       if (!vehicle) {
         if (this.drawn.delete(key)) difference.remove.push(key);
         continue;
       }
-      const look = lookOf(vehicle);
+      const look = lookOf(vehicle, this.markerOf);
       if (before && isSame(before, look, stepDeg)) {
         this.unseen.add(key);
         continue;
@@ -191,5 +213,10 @@ function isSame(a: Look, b: Look, stepDeg: number): boolean {
   // The map shows a degree of latitude larger, the farther it is from the equator.
   const stepLat = stepDeg * Math.cos((b.lat * Math.PI) / 180);
   const isNear = Math.abs(a.lon - b.lon) <= stepDeg && Math.abs(a.lat - b.lat) <= stepLat;
-  return isNear && a.name === b.name && a.icon === b.icon && a.course === b.course;
+  return (
+    isNear &&
+    a.name === b.name &&
+    a.marker.icon === b.marker.icon &&
+    a.marker.course === b.marker.course
+  );
 }

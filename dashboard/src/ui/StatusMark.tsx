@@ -1,19 +1,10 @@
-// The mark of a vehicle's state in lists: the same shapes as on the map.
+// The mark of a vehicle's state beside its words: the shapes of the small markers on the map.
 
 import type { Status } from '../fleet/vehicle';
-import { useWords } from '../settings';
 
-export function StatusMark({ status, label = false }: { status: Status; label?: boolean }) {
-  const { t } = useWords();
-  const text = t(`status.${status}`);
+export function StatusMark({ status }: { status: Status }) {
   return (
-    <svg
-      className={`mark ${status}`}
-      width="18"
-      height="18"
-      viewBox="0 0 26 26"
-      {...(label ? { role: 'img', 'aria-label': text } : { 'aria-hidden': true })}
-    >
+    <svg className={`mark ${status}`} width="18" height="18" viewBox="0 0 26 26" aria-hidden="true">
       {status === 'moving' && <path d="M13 3l8 19-8-4-8 4z" />}
       {status === 'parked' && (
         <path d="M8 5h10a3 3 0 0 1 3 3v10a3 3 0 0 1-3 3H8a3 3 0 0 1-3-3V8a3 3 0 0 1 3-3z" />

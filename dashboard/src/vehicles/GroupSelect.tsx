@@ -21,7 +21,7 @@ export function GroupSelect({ value, none, onChange }: Props) {
   const offered = !value || groups.includes(value) ? groups : [value, ...groups];
   return (
     <label className="field">
-      {t('about.group')}
+      <span>{t('about.group')}</span>
       <select value={value} onChange={({ target }) => onChange(target.value)}>
         <option value="">{none}</option>
         {offered.map((group) => (

@@ -68,6 +68,7 @@ export const en = {
   'import.ids': 'The fences have no ids. Take them from',
   'import.replace': 'Remove all {count} other fences',
   'import.store': 'Store {count} {count|fence|fences}',
+  'fence.namePlace': 'Name this place',
 };
 
 export const de: typeof en = {
@@ -140,6 +141,7 @@ export const de: typeof en = {
   'import.ids': 'Die Zonen haben keine IDs. Nehmen Sie dafür',
   'import.replace': 'Alle {count} anderen Zonen entfernen',
   'import.store': '{count} {count|Zone|Zonen} speichern',
+  'fence.namePlace': 'Ort benennen',
 };
 
 export const es: typeof en = {
@@ -211,6 +213,7 @@ export const es: typeof en = {
   'import.ids': 'Las zonas no tienen id. Tomarlos de',
   'import.replace': 'Eliminar las otras {count} zonas',
   'import.store': 'Guardar {count} {count|zona|zonas}',
+  'fence.namePlace': 'Dar nombre al lugar',
 };
 
 export const fr: typeof en = {
@@ -283,4 +286,5 @@ export const fr: typeof en = {
   'import.ids': 'Les zones n’ont pas d’identifiant. Prenez-le dans',
   'import.replace': 'Supprimer les {count} autres zones',
   'import.store': 'Enregistrer {count} {count|zone|zones}',
+  'fence.namePlace': 'Nommer ce lieu',
 };

@@ -28,8 +28,6 @@ export const en = {
   'fleet.search': 'Find a vehicle or a fence',
   'fleet.states': 'Show only',
   'fleet.count': '{count} {count|vehicle|vehicles}',
-  'fleet.more': 'there are more: search by name with `meridian device list`',
-  'fleet.showAll': 'Show all vehicles on the map',
   'fleet.why': 'Why is “{name}” not here?',
   'fleet.back': 'Back to all vehicles',
   'fleet.inFence': 'Only the vehicles in {fence} are listed.',
@@ -60,7 +58,6 @@ export const en = {
   'vehicle.follow': 'Follow',
   'vehicle.trail': 'Trail',
   'vehicle.noTrail': 'none',
-  'vehicle.showTrail': 'Show the whole trail',
   'vehicle.alerts': 'Last alerts',
   'vehicle.noAlerts': 'None in the last hour.',
   'vehicle.allAlerts': 'All alerts of this vehicle',
@@ -107,6 +104,11 @@ export const en = {
   'town.sw': '{distance} south-west of {town}',
   'town.w': '{distance} west of {town}',
   'town.nw': '{distance} north-west of {town}',
+  'fleet.showAll': 'Whole fleet',
+  'fleet.critical': '{count} critical',
+  'fleet.more': 'There are more vehicles. Search for them with “meridian device list”.',
+  'vehicle.showTrail': 'Whole trail',
+  'vehicle.explain.details': 'Show the technical details',
 };
 
 export const de: typeof en = {
@@ -137,8 +139,6 @@ export const de: typeof en = {
   'fleet.search': 'Fahrzeug oder Zone suchen',
   'fleet.states': 'Nur zeigen',
   'fleet.count': '{count} {count|Fahrzeug|Fahrzeuge}',
-  'fleet.more': 'es gibt mehr: Suchen Sie mit `meridian device list` nach dem Namen',
-  'fleet.showAll': 'Alle Fahrzeuge auf der Karte zeigen',
   'fleet.why': 'Warum fehlt „{name}“?',
   'fleet.back': 'Zurück zu allen Fahrzeugen',
   'fleet.inFence': 'Die Liste zeigt nur die Fahrzeuge in {fence}.',
@@ -170,7 +170,6 @@ export const de: typeof en = {
   'vehicle.follow': 'Folgen',
   'vehicle.trail': 'Spur',
   'vehicle.noTrail': 'keine',
-  'vehicle.showTrail': 'Die ganze Spur zeigen',
   'vehicle.alerts': 'Letzte Alarme',
   'vehicle.noAlerts': 'In der letzten Stunde gab es keine.',
   'vehicle.allAlerts': 'Alle Alarme dieses Fahrzeugs',
@@ -218,6 +217,11 @@ export const de: typeof en = {
   'town.sw': '{distance} südwestlich von {town}',
   'town.w': '{distance} westlich von {town}',
   'town.nw': '{distance} nordwestlich von {town}',
+  'fleet.showAll': 'Ganze Flotte',
+  'fleet.critical': '{count} kritisch',
+  'fleet.more': 'Es gibt weitere Fahrzeuge. Suchen Sie sie mit „meridian device list“.',
+  'vehicle.showTrail': 'Ganze Spur',
+  'vehicle.explain.details': 'Technische Details zeigen (auf Englisch)',
 };
 
 export const es: typeof en = {
@@ -248,8 +252,6 @@ export const es: typeof en = {
   'fleet.search': 'Buscar un vehículo o una zona',
   'fleet.states': 'Mostrar solo',
   'fleet.count': '{count} {count|vehículo|vehículos}',
-  'fleet.more': 'hay más: búscalos por nombre con `meridian device list`',
-  'fleet.showAll': 'Mostrar todos los vehículos en el mapa',
   'fleet.why': '¿Por qué no está «{name}»?',
   'fleet.back': 'Volver a todos los vehículos',
   'fleet.inFence': 'Solo se muestran los vehículos en {fence}.',
@@ -281,7 +283,6 @@ export const es: typeof en = {
   'vehicle.follow': 'Seguir',
   'vehicle.trail': 'Recorrido',
   'vehicle.noTrail': 'ninguno',
-  'vehicle.showTrail': 'Mostrar todo el recorrido',
   'vehicle.alerts': 'Últimas alertas',
   'vehicle.noAlerts': 'Ninguna en la última hora.',
   'vehicle.allAlerts': 'Todas las alertas de este vehículo',
@@ -328,6 +329,11 @@ export const es: typeof en = {
   'town.sw': '{distance} al suroeste de {town}',
   'town.w': '{distance} al oeste de {town}',
   'town.nw': '{distance} al noroeste de {town}',
+  'fleet.showAll': 'Toda la flota',
+  'fleet.critical': '{count} {count|crítica|críticas}',
+  'fleet.more': 'Hay más vehículos. Se pueden buscar con «meridian device list».',
+  'vehicle.showTrail': 'Todo el recorrido',
+  'vehicle.explain.details': 'Mostrar los detalles técnicos (en inglés)',
 };
 
 export const fr: typeof en = {
@@ -358,8 +364,6 @@ export const fr: typeof en = {
   'fleet.search': 'Chercher un véhicule ou une zone',
   'fleet.states': 'Afficher seulement',
   'fleet.count': '{count} {count|véhicule|véhicules}',
-  'fleet.more': 'il y en a d’autres\u00a0: cherchez-les par nom avec `meridian device list`',
-  'fleet.showAll': 'Afficher tous les véhicules sur la carte',
   'fleet.why': 'Pourquoi «\u00a0{name}\u00a0» n’est-il pas là\u00a0?',
   'fleet.back': 'Retour à tous les véhicules',
   'fleet.inFence': 'La liste ne montre que les véhicules dans {fence}.',
@@ -392,7 +396,6 @@ export const fr: typeof en = {
   'vehicle.follow': 'Suivre',
   'vehicle.trail': 'Tracé',
   'vehicle.noTrail': 'aucun',
-  'vehicle.showTrail': 'Afficher tout le tracé',
   'vehicle.alerts': 'Dernières alertes',
   'vehicle.noAlerts': 'Il n’y en a pas eu depuis une heure.',
   'vehicle.allAlerts': 'Toutes les alertes de ce véhicule',
@@ -440,4 +443,9 @@ export const fr: typeof en = {
   'town.sw': '{distance} au sud-ouest de {town}',
   'town.w': '{distance} à l’ouest de {town}',
   'town.nw': '{distance} au nord-ouest de {town}',
+  'fleet.showAll': 'Toute la flotte',
+  'fleet.critical': '{count} {count|critique|critiques}',
+  'fleet.more': 'Il y a d’autres véhicules. Cherchez-les avec «\u00a0meridian device list\u00a0».',
+  'vehicle.showTrail': 'Tout le tracé',
+  'vehicle.explain.details': 'Afficher les détails techniques (en anglais)',
 };

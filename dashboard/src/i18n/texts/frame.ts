@@ -49,6 +49,7 @@ export const en = {
     'Meridian opens in your browser. For notifications, add it to the home screen there, open it from that icon, and choose Alerts › Notify me.',
   'app.noBrowser': 'The phone has no browser that opens this address.',
   'app.continue': 'Continue',
+  'panel.enlarge': 'Enlarge the panel',
 };
 
 export const de: typeof en = {
@@ -101,6 +102,7 @@ export const de: typeof en = {
     'Meridian öffnet sich in Ihrem Browser. Für Benachrichtigungen legen Sie es dort auf den Startbildschirm, öffnen es über dieses Symbol und schalten sie unter „Alarme“ ein.',
   'app.noBrowser': 'Das Telefon hat keinen Browser, der diese Adresse öffnet.',
   'app.continue': 'Weiter',
+  'panel.enlarge': 'Bereich vergrößern',
 };
 
 export const es: typeof en = {
@@ -153,6 +155,7 @@ export const es: typeof en = {
     'Meridian se abre en tu navegador. Para recibir notificaciones, añádelo allí a la pantalla de inicio, ábrelo desde ese icono y actívalas en «Alertas».',
   'app.noBrowser': 'El teléfono no tiene un navegador que abra esta dirección.',
   'app.continue': 'Continuar',
+  'panel.enlarge': 'Ampliar el panel',
 };
 
 export const fr: typeof en = {
@@ -205,4 +208,5 @@ export const fr: typeof en = {
     'Meridian s’ouvre dans votre navigateur. Pour les notifications, ajoutez-le à l’écran d’accueil, ouvrez-le depuis cette icône et activez-les dans «\u00a0Alertes\u00a0».',
   'app.noBrowser': 'Le téléphone n’a pas de navigateur qui ouvre cette adresse.',
   'app.continue': 'Continuer',
+  'panel.enlarge': 'Agrandir le panneau',
 };

@@ -1,0 +1,29 @@
+import { expect, it } from 'vitest';
+
+import { clockTimeOf, spanOf } from '../i18n/calendar';
+import { speedsOf, ticksOf } from './chart';
+
+it.each(['UTC', 'Asia/Kathmandu', 'Europe/Helsinki'])('the hours are whole ones in %s', (zone) => {
+  // Summer time ends in Helsinki on this day.
+  const ticks = ticksOf(spanOf('2026-10-25', '2026-10-25', zone), zone);
+  expect(ticks.map((ms) => clockTimeOf(ms, zone)).join(' ')).toMatch(/^00:00( \d\d:00){11,12}$/);
+});
+
+it('a speed is reported or calculated, and neither a silence nor a stop has one', () => {
+  const fix = (minutes: number, lat: number, speed_mps?: number) => ({
+    ts: minutes * 60_000,
+    lat,
+    lon: 0,
+    speed_mps,
+  });
+  const span = (minutes: number) => ({ sinceMs: 0, untilMs: minutes * 60_000 });
+  const points = [
+    fix(0, 0),
+    fix(10, 0.054),
+    fix(15, 1, 30),
+    fix(20, 1, 5),
+    fix(40, 2, 7),
+    fix(50, 2, 1),
+  ];
+  expect(speedsOf(points, [span(40)], span(50), 5).map(Math.round)).toEqual([10, 30, 0, 7, 0]);
+});
