@@ -86,7 +86,7 @@ function ClientFacts({ client }: { client: Details }) {
         ['col.waiting', size(client.waiting_messages, client.waiting_bytes)],
         ['col.behind', lagText(client, format)],
         ['col.dropped', format.number(client.dropped)],
-        ['col.lost', format.number(client.lost_events || 0)],
+        ['col.lost', client.lost_events ? format.number(client.lost_events) : null],
         ['client.rate', client.throttled ? t('client.throttled') : null],
       ]}
     />

@@ -53,14 +53,14 @@ function ConnectForm({ connection }: Props) {
           label={t('mqtt.user')}
           name="user"
           placeholder={t('mqtt.anonymous')}
-          disabled={isInUse}
+          readOnly={isInUse}
         />
-        <Field label={t('test.password')} name="password" type="password" disabled={isInUse} />
+        <Field label={t('test.password')} name="password" type="password" readOnly={isInUse} />
         <Field
           label={t('mqtt.clientId')}
           name="client"
           placeholder={t('mqtt.assigned')}
-          disabled={isInUse}
+          readOnly={isInUse}
         />
         <button className={isInUse ? '' : 'primary'} disabled={!urls.length}>
           {t(isInUse ? 'do.kick' : 'test.connect')}
