@@ -7,7 +7,7 @@ import process from 'node:process';
 import ts from 'typescript';
 
 const WANTED = [
-  /^(alert|message|report|about|icon)\./,
+  /^(alert|message|report|about|icon|access\.role)\./,
   /^(unit\.(d|h|min|s)|zone\.note|history\.since|group\.none)$/,
 ];
 

@@ -1,0 +1,3 @@
+//! Reads tables as offices save them.
+
+pub mod words;
