@@ -23,4 +23,5 @@ pub mod push;
 pub mod reports;
 pub mod saved;
 pub mod severities;
+pub mod spreadsheet;
 pub mod vehicles;
