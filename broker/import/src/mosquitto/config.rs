@@ -68,6 +68,9 @@ const PROCESS_OPTIONS: [&str; 6] = [
     "user",
 ];
 
+/// The options that load a plugin. Their values end with its path.
+const PLUGIN_OPTIONS: [&str; 4] = ["plugin", "auth_plugin", "global_plugin", "plugin_load"];
+
 struct MosquittoOption {
     place: String,
     name: String,
@@ -99,7 +102,7 @@ impl MosquittoConfig {
                 options.extend(parse(&included)?);
             }
         }
-        let name = file.name.clone();
+        let (name, options) = (file.name.clone(), without_file_plugins(options));
         Ok(MosquittoConfig { name, options })
     }
 
@@ -153,6 +156,10 @@ impl MosquittoConfig {
         if is_separate && listeners.len() > 1 {
             let text =
                 "per_listener_settings: the users and their rules now apply on all listeners";
+            report.wider(&self.name, text);
+        }
+        if self.values("plugin_use").next().is_some() && listeners.len() > 1 {
+            let text = "plugin_use: the users and their rules now apply on all listeners";
             report.wider(&self.name, text);
         }
         let mut limits = BTreeMap::new();
@@ -227,6 +234,27 @@ fn parse(file: &SourceFile) -> Result<Vec<MosquittoOption>, String> {
     file.lines()?.into_iter().map(option).collect()
 }
 
+/// Replaces the plugins of mosquitto 2.1 that read a password file or an ACL file by the options
+/// `password_file` and `acl_file`. The files of other plugins may have other formats.
+fn without_file_plugins(options: Vec<MosquittoOption>) -> Vec<MosquittoOption> {
+    let (mut kept, mut file_option) = (Vec::new(), None);
+    for mut option in options {
+        if PLUGIN_OPTIONS.contains(&option.name.as_str()) {
+            let is_loaded = |name: &&str| option.value.contains(&format!("mosquitto_{name}."));
+            file_option = ["password_file", "acl_file"].into_iter().find(is_loaded);
+            if file_option.is_some() {
+                continue;
+            }
+        } else if let Some(name) = file_option
+            && ["plugin_opt_", "auth_opt_"].contains(&option.name.trim_end_matches(name))
+        {
+            name.clone_into(&mut option.name);
+        }
+        kept.push(option);
+    }
+    kept
+}
+
 /// Returns the key in `[limits]` and its value, if the option is a limit.
 fn translate_option(
     option: &MosquittoOption,
@@ -235,7 +263,7 @@ fn translate_option(
     let (place, name) = (option.place.as_str(), option.name.as_str());
     let is_among = |beginnings: &[&str]| beginnings.iter().any(|first| name.starts_with(first));
     match (name, option.value.as_str()) {
-        ("plugin" | "auth_plugin" | "global_plugin" | "plugin_load", _) => {
+        _ if PLUGIN_OPTIONS.contains(&name) => {
             report.wider(
                 place,
                 "a plugin is not imported: its prohibitions no longer apply",
@@ -262,7 +290,7 @@ fn translate_option(
             );
         }
         ("listener" | "password_file" | "acl_file" | "allow_anonymous", _)
-        | ("per_listener_settings" | "use_username_as_clientid", _) => {}
+        | ("per_listener_settings" | "plugin_use" | "use_username_as_clientid", _) => {}
         _ if LISTENER_OPTIONS.contains(&name) || is_among(&BRIDGE_OPTIONS) => {}
         _ if is_among(&PROCESS_OPTIONS) => {
             let text = "options for the process, its log and its storage. Retained messages and sessions do not move";
@@ -313,6 +341,27 @@ fn number_of(value: &str) -> Option<i64> {
 mod tests {
     use super::*;
     use crate::report::FindingKind;
+
+    #[test]
+    fn only_the_file_plugins_of_mosquitto_name_its_files() {
+        for (load, ending, prefix) in [
+            ("global_plugin /usr/lib/", "so", "plugin_opt"),
+            ("plugin_load files /usr/lib/", "so", "plugin_opt"),
+            ("plugin C:\\Program Files\\", "dll", "auth_opt"),
+        ] {
+            let text = format!(
+                "{load}mosquitto_password_file.{ending}\n{prefix}_password_file users\n\
+                 {load}mosquitto_acl_file.{ending}\n{prefix}_acl_file rules\n\
+                 {load}other.{ending}\n{prefix}_acl_file foreign"
+            );
+            let config = MosquittoConfig::read(&SourceFile::of(&text), |_| Ok(Vec::new())).unwrap();
+            assert_eq!(config.path("password_file"), Ok(Some("users")));
+            assert_eq!(config.path("acl_file"), Ok(Some("rules")));
+            let mut report = ImportReport::default();
+            assert!(config.translate(&mut report).contains("anonymous = false"));
+            assert_eq!(report.places(FindingKind::Wider, "plugin").len(), 1);
+        }
+    }
 
     #[test]
     fn a_listener_that_would_admit_other_clients_is_left_out() {
