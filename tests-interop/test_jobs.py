@@ -39,6 +39,13 @@ def listening(node: Broker, device: str, region: str = "hel") -> Peer:
     return peer
 
 
+def stand(peer: Peer, device: str, lat: float) -> bool:
+    """Reports a speed of 0. Returns whether the device has got a command."""
+    fix = {"ts": int(1000 * time.time()), "lat": lat, "lon": 25, "speed_mps": 0}
+    peer.publish(f"gps/hel/{device}/position", json.dumps(fix), 1)
+    return not peer.messages.empty()
+
+
 def connect_fleet(node: Broker) -> tuple[dict[str, Peer], list[str]]:
     """Returns devices with persistent sessions, and the names of those in the circle."""
     chance, peers, inside = random.Random(37), {}, []
@@ -125,8 +132,12 @@ def test_each_device_in_an_area_gets_a_command_once_while_leaders_are_killed(
 
         assert get(node, "devices/driver")["motion"] == "moving"
         assert states(node, lock["id"]) == {"driver": "waiting"}
+        # Another node knows that the device is connected.
+        until(lambda: get(nodes[0], f"jobs/{lock['id']}/devices")["data"][0]["waiting_for"]
+              in ("position", "current_position"))
         assert peers["driver"].messages.empty() and peers["late"].messages.empty()
-        drive(node, "driver", 60.205)
+        # The leaders that have got its earlier positions are gone, so only the speed tells.
+        until(lambda: stand(peers["driver"], "driver", 60.205))
         drive(node, "late", 60.002)
         asleep = listening(nodes[0], "asleep")
         command = asleep.message(WAIT_S)
@@ -196,7 +207,9 @@ def test_a_job_follows_its_group_until_it_is_cancelled(node: Broker) -> None:
     assert "unsent: 2 of 4" in job_command(node, "cancel", job)
     done(node, "DELETE", "devices/gone", user="root")
     assert f"{job}\tring\tcancelled" in job_command(node, "list")
-    assert job_command(node, "show", job, "--state", "answered").endswith("\trung\n")
+    assert "\trung\t" in job_command(node, "show", job, "--state", "answered")
+    assert "no job was added; devices: 3." in job_command(node, "add", "ring", "--group", "North",
+                                                          "--dry-run")
     off = listening(node, "off")
     job_command(node, "add", "wake", "--device", "off")
     # The older job would have come first.
@@ -222,7 +235,10 @@ def test_a_condition_holds_a_command_back_and_a_gateway_needs_no_device(node: Br
     assert states(node, brief, "hel") == {"left": "unsent", "stays": "unsent"}
     assert call(node, "POST", f"jobs/{brief}/cancel", user="hel")[0] == 409
     peers = [listening(node, "left"), listening(node, "stays")]
+    stand(peers[0], "left", 62.01)
+    stand(peers[1], "stays", 62)
     until(lambda: states(node, inside, "hel") == {"left": "waiting", "stays": "delivered"})
+    assert job_command(node, "show", inside, "--state", "waiting").endswith("\tinside\n")
     for peer in gateway, *peers:
         peer.leave()
 

@@ -167,6 +167,10 @@ def test_a_light_leader_sends_the_commands_of_a_job(cluster: Cluster) -> None:
         path = f"jobs/{job['id']}/devices"
         assert [one["device"] for one in otter.api.get(path)["data"]] == ["only-otter", "van"]
     until(lambda: len(otter.api.get("devices/van/commands")["data"]) == 2)
+    parked = {"devices": ["van"], "only_while": ["parked"]}
+    path = f"jobs/{otter.api.done('POST', 'jobs', wanted | parked)['id']}/devices"
+    # The leader of a shard that this node lacks answers for the device.
+    until(lambda: otter.api.get(path)["data"][0].get("waiting_for") != "cluster")
     foreign = {"name": "lock", "devices": ["only-otters"]}
     assert otter.api.call("POST", "jobs", foreign).status == 404
 

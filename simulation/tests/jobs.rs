@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use meridian_auth::Scope;
 use meridian_fleet::commands::{self, CommandRecord, IdSuffix};
-use meridian_fleet::jobs::{self, JobError, NewJob};
+use meridian_fleet::jobs::{self, JobCondition, JobError, NewJob};
 use meridian_mqtt::packet::{Packet, QoS};
 use meridian_node::node::Node;
 use meridian_shard::{META_GROUP, log};
@@ -22,7 +22,7 @@ use crate::support::failovers::{self, Failovers, REGION, TARGETS, call, events, 
 
 const DEVICES: usize = 6;
 const JOBS: u32 = 6;
-const SESSION_EXPIRY_S: u32 = 3600;
+pub(crate) const SESSION_EXPIRY_S: u32 = 3600;
 
 #[derive(Default)]
 struct Observations {
@@ -31,7 +31,7 @@ struct Observations {
     arrivals: BTreeMap<String, u32>,
 }
 
-fn devices() -> impl Iterator<Item = String> {
+pub(crate) fn devices() -> impl Iterator<Item = String> {
     (0..DEVICES).map(|number| format!("truck-{number}"))
 }
 
@@ -66,7 +66,7 @@ async fn obey(environment: Environment, name: String, observed: Arc<Mutex<Observ
 
 /// Adds a job for all devices, as a careful operator does: each attempt that may have added a job
 /// has its own name. Returns the name of the acknowledged job.
-fn add_job(cluster: &Cluster, number: u32) -> String {
+pub(crate) fn add_job(cluster: &Cluster, number: u32, only_while: &[JobCondition]) -> String {
     let (sim, mut name) = (&cluster.sim, format!("job-{number}"));
     let end = sim.now() + WAIT_MAX;
     loop {
@@ -74,6 +74,7 @@ fn add_job(cluster: &Cluster, number: u32) -> String {
             name: name.clone(),
             devices: Some(devices().collect()),
             wait_for_connection: Some(number.is_multiple_of(2)),
+            only_while: only_while.to_vec(),
             ..NewJob::default()
         };
         let node = leader(cluster, REGION);
@@ -91,7 +92,7 @@ fn add_job(cluster: &Cluster, number: u32) -> String {
 }
 
 /// Whether a command is stored, and its publication is not confirmed.
-fn is_sending(node: &Node) -> bool {
+pub(crate) fn is_sending(node: &Node) -> bool {
     let commands = node.table::<CommandRecord>(Scope::cluster()).list();
     commands.iter().any(|command| command.sending)
 }
@@ -120,12 +121,16 @@ fn violations(node: &Node, topics: &[String], observed: &Observations) -> Vec<St
     violations
 }
 
-fn run_jobs(cluster: &Arc<Cluster>, failovers: &mut Failovers) -> Vec<String> {
-    let environment = failovers::start(cluster, |node| {
+pub(crate) fn start(cluster: &Arc<Cluster>) -> Environment {
+    failovers::start(cluster, |node| {
         meridian_queries::answer_other_nodes(node);
         commands::start(node);
         jobs::start(node);
-    });
+    })
+}
+
+fn run_jobs(cluster: &Arc<Cluster>, failovers: &mut Failovers) -> Vec<String> {
+    let environment = start(cluster);
     let (sim, observed) = (&cluster.sim, Arc::<Mutex<Observations>>::default());
     for name in devices() {
         sim.spawn(
@@ -137,7 +142,7 @@ fn run_jobs(cluster: &Arc<Cluster>, failovers: &mut Failovers) -> Vec<String> {
         == DEVICES));
     let mut topics = Vec::new();
     for (number, group) in (0..JOBS).zip(TARGETS.into_iter().cycle()) {
-        let job = add_job(cluster, number);
+        let job = add_job(cluster, number, &[]);
         topics.extend(devices().map(|device| format!("cmd/{REGION}/{device}/{job}")));
         failovers.interrupt(group, is_sending);
     }

@@ -1,5 +1,6 @@
 //! The tests of the simulation in one program.
 
+mod conditions;
 mod consumers;
 mod defects;
 mod devices;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use meridian_base::clock::wall_ms;
@@ -92,4 +93,32 @@ pub(crate) async fn send(
         commands::send(&api.node, caller.scope(), device, new, IdSuffix::random()).await?;
     let object = Extension(AuditedObject(command.topic()));
     Ok((StatusCode::CREATED, object, Json(shown(command))))
+}
+
+/// Withdraw a single command that waits in the session of its device.
+///
+/// The status 409 means that it is too late: the device has the command, or may have it.
+#[utoipa::path(
+    post, path = "/api/v1/devices/{device}/commands/{id}/withdraw",
+    operation_id = "withdrawCommand",
+    params(DeviceInPath, ("id" = String, Path, description = "Id of the command"), RegionOfDevice),
+    responses(
+        (status = 200, body = CommandAnswer, description = "The device never gets the command"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn withdraw(
+    State(api): ApiState,
+    caller: Caller,
+    path: Result<Path<(String, String)>, PathRejection>,
+    parameters: Parameters,
+) -> Result<Json<CommandAnswer>, HttpProblem> {
+    let Path((device, id)) =
+        path.map_err(|error| HttpProblem::malformed("path", error.body_text()))?;
+    let device = NamedDevice {
+        name: &device,
+        region: parameters.get("region"),
+    };
+    let command = commands::withdraw(&api.node, caller.scope(), device, &id).await?;
+    Ok(Json(shown(command)))
 }

@@ -1,4 +1,4 @@
-//! The API for jobs: add, list, show and cancel.
+//! The API for jobs: try, add, list, show and cancel.
 
 use std::sync::Arc;
 
@@ -103,7 +103,9 @@ pub(crate) async fn list_devices(
     let job = jobs::get(&api.node, caller.scope(), &id)?;
     let mut devices = progress::devices(&api.node, &job).await;
     devices.retain(|(_, device)| state.is_none_or(|state| state == device.state));
-    request::page(&parameters, devices).map(Json)
+    let mut page: JobDevicePage = request::page(&parameters, devices)?;
+    progress::add_details(&api.node, caller.scope(), &job, &mut page.data).await;
+    Ok(Json(page))
 }
 
 /// Cancel a job. Commands that it has sent already are not called back.
@@ -136,14 +138,48 @@ pub(crate) async fn cancel(
 pub(crate) async fn add(
     State(api): ApiState,
     caller: Caller,
+    // With `dry_run`, as other routes have it, the client expects no job.
+    _refuses_all: Parameters,
     body: Body,
 ) -> Result<(StatusCode, Extension<AuditedObject>, Json<JobAnswer>), HttpProblem> {
     let node = &*api.node;
+    let new = read_job(node, &caller, body).await?;
+    let job = jobs::add(node, caller.scope(), new, IdSuffix::random()).await?;
+    let object = Extension(AuditedObject(job.id.clone()));
+    Ok((StatusCode::CREATED, object, Json(shown(node, job).await)))
+}
+
+/// The result of a job that was only tried.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct JobTrial {
+    /// The number of devices with which the job would begin now.
+    devices: usize,
+}
+
+// It has a path of its own, because release 0.3 would ignore a parameter and add the job.
+/// Check a job and count its devices, without adding it.
+#[utoipa::path(
+    post, path = "/api/v1/jobs/preview", operation_id = "previewJob",
+    request_body = NewJob,
+    responses(
+        (status = 200, body = JobTrial, description = "The job could be added"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn preview(
+    State(api): ApiState,
+    caller: Caller,
+    body: Body,
+) -> Result<Json<JobTrial>, HttpProblem> {
+    let new = read_job(&api.node, &caller, body).await?;
+    let devices = jobs::count_devices(&api.node, caller.scope(), new).await?;
+    Ok(Json(JobTrial { devices }))
+}
+
+async fn read_job(node: &Node, caller: &Caller, body: Body) -> Result<NewJob, HttpProblem> {
     let mut new: NewJob = request::object(&read_body(body, BODY_MAX).await?)?;
     if let Some(fence) = new.target.as_mut().and_then(|target| target.fence.as_mut()) {
         *fence = fences::whole_id(node, caller.scope(), fence);
     }
-    let job = jobs::add(node, caller.scope(), new, IdSuffix::random()).await?;
-    let object = Extension(AuditedObject(job.id.clone()));
-    Ok((StatusCode::CREATED, object, Json(shown(node, job).await)))
+    Ok(new)
 }

@@ -1,4 +1,4 @@
-//! Signs that a command of the HTTP API has reached its device: a PUBACK, or an answer.
+//! Signs of the fate of a command of the HTTP API: a PUBACK, an answer, or that it was withheld.
 //!
 //! `connection ─► **receipts** ─► the task that records the fate of commands`. A connection only
 //! reports what it has seen, and never waits.
@@ -20,18 +20,29 @@ const WAITING_MAX: usize = 4096;
 /// Bytes that are kept of an answer.
 const ANSWER_BYTES_MAX: usize = 1000;
 
+/// A command, and the client that it was for.
+#[derive(Debug)]
+pub struct CommandDelivery {
+    /// The key of the command's fact.
+    pub key: String,
+    pub client_id: String,
+    pub user: Option<String>,
+    /// The client's subscriptions.
+    pub filters: Vec<TopicFilter>,
+}
+
 /// A sign of one command.
 #[derive(Debug)]
 pub enum CommandReceipt {
     /// A client has acknowledged the command without an error.
     Acknowledged {
-        /// The key of the command's fact.
-        key: String,
-        client_id: String,
-        user: Option<String>,
-        /// The client's subscriptions.
-        filters: Vec<TopicFilter>,
+        delivery: CommandDelivery,
         at_ms: i64,
+    },
+    /// A client was never sent the command, because the check of its conditions had run out.
+    Withheld {
+        delivery: CommandDelivery,
+        checked_ms: i64,
     },
     /// A client has published to the [`answer_topic`] of a device.
     Answered {

@@ -12,6 +12,7 @@ pub mod bridge_state;
 pub mod broker;
 pub mod call;
 pub mod command_receipts;
+pub mod condition_check;
 pub mod dead_letters;
 pub mod decision;
 pub mod delivery;

@@ -168,7 +168,8 @@ impl<'a, R: TableRecord> Table<'a, R> {
             .await
     }
 
-    async fn remove_among(
+    /// [`Table::remove_where`] for the records with these ids.
+    pub async fn remove_among(
         &self,
         ids: &[String],
         is_meant: &(dyn Fn(&str, &R) -> bool + Sync),

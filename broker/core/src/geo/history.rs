@@ -4,10 +4,13 @@
 //! `admission, apply ─► **history** ─► explain`. In memory, on the node that judged the fixes. The
 //! values are computed when an explanation is requested.
 
+mod arrivals;
+
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use ahash::{HashMap, RandomState};
+pub use arrivals::FixArrivals;
 use meridian_geo_engine::{Coordinate, RejectReason, distance_m};
 use meridian_shard::{FixResult, log};
 use parking_lot::{Mutex, RwLock};
@@ -23,6 +26,8 @@ const PARTS: usize = 16;
 /// Devices of one part, about 2 KB each. Beyond this number, the device of the part that has been
 /// silent for longest is dropped.
 const PART_DEVICES_MAX: usize = 1_875;
+/// A device that a job has asked for counts as active for this time, milliseconds.
+const WATCHED_MS: i64 = 5000;
 
 /// Result of a fix.
 #[derive(Debug, Clone, PartialEq)]
@@ -96,6 +101,8 @@ struct DeviceHistory {
     /// The state before the first of `entries`.
     known: PreviousFixes,
     entries: VecDeque<HistoryEntry>,
+    /// Keeps the device among many others while a job waits for it, epoch milliseconds.
+    watched_until_ms: i64,
 }
 
 #[derive(Debug, Default)]
@@ -113,6 +120,7 @@ impl DeviceHistories {
             let device = self.by_key.get(&key);
             let last = device.and_then(|device| device.entries.back());
             let received_ms = last.map_or(noted_ms, |last| last.received_ms);
+            let received_ms = received_ms.max(device.map_or(0, |device| device.watched_until_ms));
             if received_ms <= noted_ms {
                 self.by_key.remove(&key);
                 return;
@@ -169,6 +177,18 @@ impl FixHistory {
             ..Default::default()
         };
         devices.by_key.insert(device.to_owned(), known);
+    }
+
+    /// How the newest accepted fix of a device has arrived.
+    #[must_use]
+    pub fn arrivals(&self, device: &str, now_ms: i64) -> Option<FixArrivals> {
+        let entries = {
+            let mut devices = self.part(device).lock();
+            let device = devices.by_key.get_mut(device)?;
+            device.watched_until_ms = now_ms + WATCHED_MS;
+            Vec::from_iter(device.entries.iter().cloned())
+        };
+        FixArrivals::of(&entries, now_ms)
     }
 
     /// Removes all entries of a device.

@@ -10,7 +10,7 @@ mod regions;
 
 use bytes::Bytes;
 pub use feed::DeviceReport;
-pub use history::{ExplainedFix, FixHistory, FixOutcome, Spot};
+pub use history::{ExplainedFix, FixArrivals, FixHistory, FixOutcome, Spot};
 pub use input::{InputError, InputPattern};
 use meridian_geo_engine::{DecodeError, Fix, FixError};
 use meridian_mqtt::packet::{PublishProperties, QoS};

@@ -277,6 +277,8 @@ pub struct Leading {
     term: AtomicU64,
     /// End of the lease, within which this node may decide alone, in milliseconds after `since`.
     lease_ms: AtomicI64,
+    /// The last change of `term`, in milliseconds after `since`.
+    begun_ms: AtomicI64,
     since: Instant,
     changed: watch::Sender<bool>,
     /// Whether this replica has caught up with a leader since the start.
@@ -288,6 +290,7 @@ impl Leading {
         Leading {
             term: AtomicU64::new(0),
             lease_ms: AtomicI64::new(-1),
+            begun_ms: AtomicI64::new(0),
             since: runtime::now(),
             changed: watch::channel(false).0,
             caught_up: AtomicBool::new(false),
@@ -304,10 +307,19 @@ impl Leading {
         Some(self.term.load(Ordering::Acquire)).filter(|term| *term != 0)
     }
 
+    /// For how long this node has led without a break, if it leads.
+    pub fn led_for_ms(&self) -> Option<i64> {
+        (self.leads()).then(|| self.now_ms() - self.begun_ms.load(Ordering::Acquire))
+    }
+
+    fn now_ms(&self) -> i64 {
+        i64::try_from(runtime::since(self.since).as_millis()).unwrap_or(i64::MAX)
+    }
+
     /// Whether this node certainly has the newest state: no other node can have committed an entry
     /// since.
     pub fn has_lease(&self, group: &AnyGroup) -> bool {
-        let now = i64::try_from(runtime::since(self.since).as_millis()).unwrap_or(i64::MAX);
+        let now = self.now_ms();
         let leads_alone = self.term().is_some_and(|term| !group.is_transferring(term));
         leads_alone && now <= self.lease_ms.load(Ordering::Acquire)
     }
@@ -328,6 +340,9 @@ impl Leading {
     }
 
     fn set(&self, term: Option<u64>) {
+        if term != self.term() {
+            self.begun_ms.store(self.now_ms(), Ordering::Release);
+        }
         let before = self.term.swap(term.unwrap_or(0), Ordering::AcqRel);
         if (before != 0) != term.is_some() {
             self.changed.send_replace(term.is_some());
@@ -336,7 +351,7 @@ impl Leading {
 
     fn renew(&self, acked: Option<Duration>) {
         let until = acked.map_or(-1, |ago| {
-            let now = i64::try_from(runtime::since(self.since).as_millis()).unwrap_or(i64::MAX);
+            let now = self.now_ms();
             let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
             now.saturating_sub(ago)
                 .saturating_add(i64::try_from(LEASE_LIFETIME.as_millis()).unwrap_or(0))

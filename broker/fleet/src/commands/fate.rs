@@ -7,15 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_auth::Scope;
+use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_cluster::table::TableError;
-use meridian_core::command_receipts::CommandReceipt;
+use meridian_core::command_receipts::{CommandDelivery, CommandReceipt};
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use meridian_queries::device_states::view;
 use meridian_queries::questions::QueryFailure;
 
-use super::record::{CommandRecipient, CommandRecord, device_in_id, id_in_key, of_device};
+use super::record::{
+    CommandRecipient, CommandRecord, CommandState, device_in_id, id_in_key, of_device,
+};
 
 /// Devices whose receipts are written at the same time.
 const DEVICES_MAX: usize = 32;
@@ -63,7 +66,8 @@ pub(crate) async fn record_receipts(node: Arc<Node>) {
 /// The name of the device whose command a receipt is about; empty if it names no command.
 fn device_of(receipt: &CommandReceipt) -> &str {
     match receipt {
-        CommandReceipt::Acknowledged { key, .. } => id_in_key(key)
+        CommandReceipt::Acknowledged { delivery, .. }
+        | CommandReceipt::Withheld { delivery, .. } => id_in_key(&delivery.key)
             .and_then(device_in_id)
             .map_or("", device_name),
         CommandReceipt::Answered { device, .. } => device,
@@ -83,28 +87,33 @@ async fn record_in_order(node: &Node, receipts: &[&CommandReceipt]) {
 async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> {
     let table = node.table::<CommandRecord>(Scope::cluster());
     match receipt {
-        CommandReceipt::Acknowledged {
-            key,
-            client_id,
-            user,
-            filters,
-            at_ms,
-        } => {
+        CommandReceipt::Acknowledged { delivery, at_ms } => {
             let delivered = |command: &CommandRecord| {
-                let recipient = CommandRecipient {
-                    client_id: client_id.as_str(),
-                    user: user.as_deref(),
-                    filters,
-                };
-                let is_news = command.delivered_ts.is_none()
-                    && command.is_device(node.broker.auth.cluster(), recipient);
+                let is_news =
+                    command.delivered_ts.is_none() && is_to_device(node, command, delivery);
                 is_news.then(|| CommandRecord {
                     delivered_ts: Some(*at_ms),
                     ..command.clone()
                 })
             };
-            if let Some(id) = id_in_key(key) {
+            if let Some(id) = id_in_key(&delivery.key) {
                 table.update(id, delivered).await?;
+            }
+        }
+        CommandReceipt::Withheld {
+            delivery,
+            checked_ms,
+        } => {
+            let is_unsent = |_: &str, command: &CommandRecord| {
+                command
+                    .check()
+                    .is_some_and(|it| it.checked_ms == *checked_ms)
+                    && command.state(wall_ms()) == CommandState::Queued
+                    && is_to_device(node, command, delivery)
+            };
+            // Without the record, the device waits in its job again.
+            if let Some(id) = id_in_key(&delivery.key) {
+                table.remove_among(&[id.to_owned()], &is_unsent).await?;
             }
         }
         CommandReceipt::Answered {
@@ -118,6 +127,7 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> 
             let view = view(node, Scope::cluster(), &key).await?;
             let is_in_region = view.is_some_and(|view| view.region == *region);
             let mut commands = node.records(Scope::cluster(), |all| of_device(all, &key));
+            commands.retain(|one| one.withdrawn_ts.is_none());
             // The command may have been sent again while this receipt waited.
             commands.retain(|one| one.id == *named || one.sent_ts <= at_ms + CLOCK_AHEAD_MAX_MS);
             // A client may have the right to publish for all devices of only one region.
@@ -135,6 +145,15 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> 
         }
     }
     Ok(())
+}
+
+fn is_to_device(node: &Node, command: &CommandRecord, delivery: &CommandDelivery) -> bool {
+    let recipient = CommandRecipient {
+        client_id: &delivery.client_id,
+        user: delivery.user.as_deref(),
+        filters: &delivery.filters,
+    };
+    command.is_device(node.broker.auth.cluster(), recipient)
 }
 
 /// The command that an answer is for, unless it has one: the command with this id, or the newest

@@ -1,4 +1,4 @@
-//! Commands to one device, with their fate: queued, delivered, answered or expired.
+//! Commands to one device, with their fate: queued, delivered, answered, expired or withdrawn.
 //!
 //! `request ─► record in the meta group ─► message to the device`. The message has the key of
 //! its record as Correlation Data, by which the connection of the device finds its PUBACK.
@@ -8,6 +8,8 @@ mod fate;
 pub(crate) mod record;
 mod request;
 mod sending;
+pub(crate) mod subscribers;
+mod withdrawal;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use meridian_auth::Scope;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_cluster::table::{TableError, TableRecord as _, key_of};
 use meridian_core::command_receipts::answer_topic;
+use meridian_core::condition_check::ConditionCheck;
 use meridian_core::router::{Owner, RoutedMessage, topic};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
@@ -23,8 +26,13 @@ use meridian_node::node::Node;
 pub use record::{CommandRecord, CommandState};
 pub use request::{IdSuffix, NewCommand, NewCommandError};
 pub use sending::{SendCommandError, send};
+pub use withdrawal::{WithdrawError, withdraw};
 
 use crate::named_device::{NamedDevice, NamedDeviceError};
+
+/// The message of a command with conditions expires this soon, seconds. It could otherwise wait
+/// behind the connection: for a client that acknowledges nothing, or in another broker.
+const CHECKED_EXPIRY_S: u32 = 10;
 
 /// The meta group has not confirmed that devices are erased from the commands or the jobs.
 #[derive(Debug, thiserror::Error)]
@@ -46,11 +54,14 @@ pub fn start(node: &Arc<Node>) {
 pub(crate) fn message(command: &CommandRecord, record_id: &str) -> Option<RoutedMessage> {
     let expiry_ms = u64::try_from(command.expires_ts - command.sent_ts).ok()?;
     let expiry_s = u32::try_from(expiry_ms.div_ceil(1000)).ok()?;
+    let check = command.check();
+    let expiry_s = check.map_or(expiry_s, |_| expiry_s.min(CHECKED_EXPIRY_S));
     let answers = answer_topic(&command.region, &command.device, &command.id);
     let properties = MessageProperties {
         message_expiry_s: Some(expiry_s),
         response_topic: Some(topic(&answers)?),
         correlation_data: Some(key_of::<CommandRecord>(record_id).into()),
+        user: check.map_or_else(Vec::new, ConditionCheck::to_properties),
         ..Default::default()
     };
     Some(RoutedMessage {

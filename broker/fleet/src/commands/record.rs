@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_auth::{ClusterAccounts, RecordOwner};
 use meridian_cluster::table::{LimitOf, Records, RoomLimit, TableRecord};
+use meridian_core::condition_check::ConditionCheck;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,14 @@ pub struct CommandRecord {
     /// The first 1,000 bytes of the answer, as UTF-8.
     #[schema(required)]
     pub answer: Option<String>,
+    /// Time at which it was withdrawn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub withdrawn_ts: Option<i64>,
+    /// Arrival of the position that has confirmed the conditions of its job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub confirmed_ts: Option<i64>,
     /// Id of the job that sent it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -60,6 +69,7 @@ pub enum CommandState {
     Delivered,
     Answered,
     Expired,
+    Withdrawn,
 }
 
 /// The id of a record is `DEVICE_KEY/ID` for a single command, and `#JOB/DEVICE_KEY` in a job.
@@ -101,9 +111,18 @@ impl CommandRecord {
         match (self.answered_ts, self.delivered_ts) {
             (Some(_), _) => CommandState::Answered,
             (None, Some(_)) => CommandState::Delivered,
+            (None, None) if self.withdrawn_ts.is_some() => CommandState::Withdrawn,
             (None, None) if now_ms >= self.expires_ts => CommandState::Expired,
             (None, None) => CommandState::Queued,
         }
+    }
+
+    /// The check of its conditions, if they depend on a position.
+    pub(super) fn check(&self) -> Option<ConditionCheck> {
+        Some(ConditionCheck {
+            checked_ms: self.sent_ts,
+            confirmed_ms: self.confirmed_ts?,
+        })
     }
 
     /// The id of its record, if its device has this key.

@@ -29,7 +29,7 @@ pub struct JobRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) tenant: Option<String>,
-    /// Only devices in these regions get the command; null for all regions.
+    /// Only devices in these regions get the command; null for all regions of the provider.
     #[schema(value_type = Option<Vec<String>>, required)]
     pub(crate) regions: VisibleRegions,
     /// Null for a list of devices.
@@ -107,13 +107,29 @@ impl JobRecord {
         self.state(wall_ms()) == JobState::Running
     }
 
+    /// Whether a position must confirm one of its conditions.
+    pub(crate) fn needs_position(&self) -> bool {
+        let has_area = self.target.as_ref().is_some_and(JobTarget::has_area);
+        (self.only_while.iter()).any(|condition| has_area || *condition != JobCondition::Inside)
+    }
+
     /// Whether the job may send its command into `region` now.
     pub(crate) fn reaches(&self, node: &Node, region: &str) -> bool {
         let is_allowed = |name: &str| {
             let tenant = node.broker.auth.cluster().tenant(name);
             tenant.is_some_and(|tenant| tenant.is_active() && tenant.has_region(region))
         };
-        self.regions.has(region) && self.tenant.as_deref().is_none_or(is_allowed)
+        // The provider must name the region of a tenant, whose groups may have the same names.
+        let has_region = match self.regions.names() {
+            Some(names) => names.contains(region),
+            None => node
+                .broker
+                .auth
+                .cluster()
+                .tenant_of_region(region)
+                .is_none(),
+        };
+        has_region && self.tenant.as_deref().is_none_or(is_allowed)
     }
 }
 

@@ -33,6 +33,10 @@ pub struct JobTarget {
 }
 
 impl JobTarget {
+    pub(crate) fn has_area(&self) -> bool {
+        self.fence.is_some() || self.near.is_some() || self.bbox.is_some()
+    }
+
     /// Checks everything but the existence of the fence.
     pub(crate) fn check(&self) -> Result<(), JobTargetError> {
         const GROUP_BYTES_MAX: usize = 1000;

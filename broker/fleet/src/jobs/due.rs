@@ -1,4 +1,4 @@
-//! Which devices of a job have not been sent their command, and whether it is due.
+//! Which devices of a job have not been sent their command, and the command for each of them.
 
 use meridian_auth::Scope;
 use meridian_geo_engine::device_name;
@@ -6,12 +6,10 @@ use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 
 use super::roster;
-use super::target::TargetSearch;
 use crate::commands::record::{CommandRecord, id_in_job};
-use crate::job_record::{JobCondition, JobRecord};
+use crate::job_record::JobRecord;
 
-/// A command with conditions expires this soon, milliseconds. Otherwise it could wait in the
-/// session of a device that has just lost its connection, and arrive in any state.
+/// A command with conditions counts as expired this soon, milliseconds.
 const CONDITIONAL_EXPIRY_MS: i64 = 60_000;
 
 /// The keys of the devices of a job that have no command yet, sorted.
@@ -24,31 +22,29 @@ pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
     })
 }
 
-/// The command for the device with this key, if the device meets the conditions of the job.
-pub(super) fn command(
+/// The region of the device with this key, if the job may send its command there.
+pub(super) fn region(
     node: &Node,
     job: &JobRecord,
     device: &str,
     states: &DeviceStates,
+) -> Option<String> {
+    let region = states.view(device)?.region;
+    job.reaches(node, &region).then_some(region)
+}
+
+/// The command for the device with this key, unless the job has expired.
+pub(super) fn command(
+    node: &Node,
+    job: &JobRecord,
+    device: &str,
+    region: &str,
 ) -> Option<CommandRecord> {
-    let view = states
-        .view(device)
-        .filter(|view| job.reaches(node, &view.region))?;
-    let is_met = |condition: &JobCondition| match condition {
-        JobCondition::Parked => view.stopped,
-        JobCondition::Moving => !view.stopped,
-        JobCondition::Inside => (job.target.as_ref())
-            .and_then(|target| TargetSearch::new(node, target, job.scope()))
-            .is_some_and(|search| search.has(device, states)),
-    };
     let sent_ts = node.broker.dispatch.clocks.message_ms();
-    if sent_ts >= job.expires_ts || !job.only_while.iter().all(is_met) {
-        return None;
-    }
-    Some(CommandRecord {
+    (sent_ts < job.expires_ts).then(|| CommandRecord {
         id: job.id.clone(),
         device: device_name(device).to_owned(),
-        region: view.region,
+        region: region.to_owned(),
         name: job.name.clone(),
         payload: job.payload.clone(),
         by: job.by.clone(),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use meridian_auth::Scope;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_node::node::Node;
 use meridian_queries::device_keys::{DeviceKeyError, KeySearch};
@@ -10,9 +9,10 @@ use meridian_queries::device_states::DeviceStates;
 use meridian_queries::fences::VisibleFences;
 use meridian_queries::questions::QueryFailure;
 
+use super::due;
 use super::roster::{DEVICES_MAX, ID_BYTES_MAX};
 use super::target::TargetSearch;
-use crate::job_record::JobTarget;
+use crate::job_record::JobRecord;
 
 /// Names of devices for which the shards are asked at a time.
 const LOOKUPS_MAX: usize = 200;
@@ -61,19 +61,17 @@ impl OperationError for JobDevicesError {
     }
 }
 
-/// The keys of the devices of `scope` that are in the target now, sorted.
+/// The keys of the devices that are in the target of the job now, sorted.
 pub(super) async fn in_target(
     node: &Node,
-    scope: &Scope,
-    target: &JobTarget,
+    job: &JobRecord,
 ) -> Result<Vec<String>, JobDevicesError> {
-    if let Some(id) = &target.fence
-        && VisibleFences::read(node, scope).get(id).is_none()
+    if let Some(id) = job.target.as_ref().and_then(|target| target.fence.as_ref())
+        && VisibleFences::read(node, &job.scope()).get(id).is_none()
     {
         return Err(JobDevicesError::UnknownFence { id: id.clone() });
     }
-    let search =
-        TargetSearch::new(node, target, scope.clone()).ok_or(JobDevicesError::RemovedFence)?;
+    let search = TargetSearch::new(node, job).ok_or(JobDevicesError::RemovedFence)?;
     let has_short_id = |key: &str| key.len() <= ID_BYTES_MAX;
     let is_any = |_: &str, _: &DeviceStates| true;
     let found = search.find(DEVICES_MAX + 1, has_short_id, is_any).await?;
@@ -83,15 +81,16 @@ pub(super) async fn in_target(
     }
 }
 
-/// The keys of the devices with these names in `scope`, sorted.
+/// The keys of the devices with these names that the job reaches, sorted.
 pub(super) async fn listed(
     node: &Node,
-    scope: &Scope,
+    job: &JobRecord,
     names: &[String],
 ) -> Result<Vec<String>, JobDevicesError> {
     if names.len() > DEVICES_MAX {
         return Err(JobDevicesError::TooMany { field: "/devices" });
     }
+    let scope = &job.scope();
     let search = KeySearch::new(node, scope, None).await?;
     let (mut keys, mut states) = (BTreeSet::new(), DeviceStates::default());
     for (at, device) in names.iter().enumerate() {
@@ -103,8 +102,9 @@ pub(super) async fn listed(
             states = DeviceStates::read(node, scope, &possible).await?;
         }
         let found = search.key(device, &states).and_then(|key| {
-            let view = states.view(&key);
-            view.map(|_| key)
+            let region = due::region(node, job, &key, &states);
+            region
+                .map(|_| key)
                 .ok_or_else(|| DeviceKeyError::Unknown(device.clone()))
         });
         let field = format!("/devices/{at}");

@@ -12,20 +12,20 @@ use meridian_base::runtime;
 use meridian_cluster::ClientsCall;
 use meridian_cluster::duty::Lead;
 use meridian_cluster::table::{RoomLimit, TableRecord, delete_entry, key_of};
-use meridian_core::session::{Audience, MessageSource, Recipient};
-use meridian_mqtt::topic::TopicFilter;
+use meridian_core::session::Audience;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
-use meridian_shard::{Offset, facts};
+use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 
+use super::conditions::JobConditions;
 use super::due;
 use super::roster::ID_BYTES_MAX;
-use crate::commands::message;
-use crate::commands::record::{CommandRecipient, CommandRecord, id_in_job, id_in_key};
+use crate::commands::record::{CommandRecord, id_in_job, id_in_key};
+use crate::commands::subscribers::{is_device, subscribers};
 use crate::job_record::JobRecord;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,48 +80,58 @@ async fn own_listeners(node: &Node) -> Result<JobListeners, QueryFailure> {
     for job in &jobs {
         for devices in due::waiting(node, job).chunks(ANSWER_DEVICES_MAX) {
             let states = DeviceStates::read(node, &job.scope(), devices).await?;
+            let (mut keys, mut clients) = (Vec::new(), Vec::new());
             for device in devices {
-                let id = id_in_job(&job.id, device);
-                let command = due::command(node, job, device, &states);
-                if let Some(client_id) = command.and_then(|one| own_listener(node, &one, &id)) {
-                    listeners.0.insert(key_of::<CommandRecord>(&id), client_id);
+                let region = due::region(node, job, device, &states);
+                if let Some(client) = region.and_then(|it| own_listener(node, job, device, &it)) {
+                    keys.push(device.clone());
+                    clients.push(client);
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            let conditions = JobConditions::read(node, job, &keys, &states).await;
+            for (device, client) in keys.iter().zip(clients) {
+                if conditions.check(device, Some(client.connected_ms)).is_ok() {
+                    let key = key_of::<CommandRecord>(&id_in_job(&job.id, device));
+                    listeners.0.insert(key, client.client_id);
                 }
                 if listeners.0.len() == REPORTED_MAX {
                     return Ok(listeners);
                 }
-                tokio::task::coop::consume_budget().await;
             }
         }
     }
     Ok(listeners)
 }
 
-/// The id of a client of this node that is the device of the command, and would get it now.
-fn own_listener(node: &Node, command: &CommandRecord, record_id: &str) -> Option<String> {
-    let message = message(command, record_id)?;
-    // Leaves out a subscription that is not in place in the shard yet.
-    let source = MessageSource::Event {
-        shard: node.shards.map().of_topic(&message.topic),
-        offset: Offset(u64::MAX),
-    };
-    let mut recipients: Vec<Recipient> = Vec::new();
-    for audience in [Audience::Live, Audience::Queued] {
-        let subscriptions = &node.broker.dispatch.subscriptions;
-        subscriptions.recipients(&message, source, audience, |one| recipients.push(one));
-    }
-    let mut sessions = recipients.into_iter().map(|recipient| recipient.session);
-    let session = sessions.find(|session| {
-        session.is_online() && session.client_id.len() <= ID_BYTES_MAX && {
-            let filters: Vec<TopicFilter> = session.filters.lock().iter().cloned().collect();
-            let recipient = CommandRecipient {
-                client_id: &session.client_id,
-                user: session.owner.get().map(|user| &**user),
-                filters: &filters,
-            };
-            command.is_device(node.broker.auth.cluster(), recipient)
-        }
+/// A client that is a device of a job, and would get its command now.
+pub(super) struct JobListener {
+    client_id: String,
+    /// The beginning of its connection, by the clock of messages.
+    pub(super) connected_ms: i64,
+}
+
+/// The client of this node that is the device with this key.
+pub(super) fn own_listener(
+    node: &Node,
+    job: &JobRecord,
+    device: &str,
+    region: &str,
+) -> Option<JobListener> {
+    let (command, id) = (
+        due::command(node, job, device, region)?,
+        id_in_job(&job.id, device),
+    );
+    let all = [Audience::Live, Audience::Queued].map(|of| subscribers(node, &command, &id, of));
+    let session = all.into_iter().flatten().find(|session| {
+        session.is_online()
+            && session.client_id.len() <= ID_BYTES_MAX
+            && is_device(node, &command, session)
     })?;
-    Some(session.client_id.to_string())
+    Some(JobListener {
+        client_id: session.client_id.to_string(),
+        connected_ms: session.client()?.begun_ms(&node.broker.dispatch.clocks),
+    })
 }
 
 /// The record ids of the reported commands whose clients are still connected.

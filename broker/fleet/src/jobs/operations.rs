@@ -85,14 +85,23 @@ pub fn get(node: &Node, scope: &Scope, id: &str) -> Result<Arc<JobRecord>, JobEr
     job.ok_or_else(|| JobError::Unknown { id: id.to_owned() })
 }
 
-/// Adds a job. A fence in its target has its whole id.
-pub async fn add(
+/// A job that has passed all checks, and is not stored yet.
+struct PlannedJob {
+    job: JobRecord,
+    /// The keys of its first devices.
+    devices: Vec<String>,
+    /// The ids of the ended jobs that must make room for it.
+    displaced: Vec<String>,
+}
+
+async fn plan(
     node: &Node,
     scope: &Scope,
     new: NewJob,
     suffix: IdSuffix,
-) -> Result<Arc<JobRecord>, JobError> {
-    let job = new.record(scope, node.broker.dispatch.clocks.message_ms(), suffix)?;
+) -> Result<PlannedJob, JobError> {
+    let now_ms = node.broker.dispatch.clocks.message_ms();
+    let job = new.record(scope, node.broker.auth.cluster(), now_ms, suffix)?;
     catch_up(node).await?;
     if let Some(shard) = lagging_shards(node).await.first() {
         let shard = shard.name.to_string();
@@ -101,12 +110,37 @@ pub async fn add(
             None => JobError::Lagging { shard },
         });
     }
-    let devices = match &job.target {
-        Some(target) => first_devices::in_target(node, &job.scope(), target).await?,
-        None => first_devices::listed(node, &job.scope(), &new.devices.unwrap_or_default()).await?,
+    let devices = match &new.devices {
+        Some(names) => first_devices::listed(node, &job, names).await?,
+        None => first_devices::in_target(node, &job).await?,
     };
+    let displaced = room::displaced(sizes(node), job.tenant.as_deref(), devices.len())?;
+    Ok(PlannedJob {
+        job,
+        devices,
+        displaced,
+    })
+}
+
+/// The number of devices with which [`add`] would begin the job now. It has the same errors.
+pub async fn count_devices(node: &Node, scope: &Scope, new: NewJob) -> Result<usize, JobError> {
+    Ok(plan(node, scope, new, IdSuffix(0)).await?.devices.len())
+}
+
+/// Adds a job. A fence in its target has its whole id.
+pub async fn add(
+    node: &Node,
+    scope: &Scope,
+    new: NewJob,
+    suffix: IdSuffix,
+) -> Result<Arc<JobRecord>, JobError> {
+    let PlannedJob {
+        job,
+        devices,
+        displaced,
+    } = plan(node, scope, new, suffix).await?;
     let all = node.table::<JobRecord>(Scope::cluster());
-    for id in room::displaced(sizes(node), job.tenant.as_deref(), devices.len())? {
+    for id in displaced {
         all.remove(&id).await?;
     }
     let id = job.id.clone();

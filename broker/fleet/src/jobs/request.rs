@@ -1,6 +1,6 @@
 //! The job that a user asks for, and the checks that need no data of the cluster.
 
-use meridian_auth::{Scope, VisibleRegions};
+use meridian_auth::{ClusterAccounts, Scope, VisibleRegions};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_cluster::table::TableRecord as _;
 use serde::Deserialize;
@@ -26,7 +26,8 @@ pub struct NewJob {
     /// Ids of up to 10,000 devices.
     pub devices: Option<Vec<String>>,
     pub target: Option<JobTarget>,
-    /// Only devices in these regions. The default is all regions that the caller sees.
+    /// Only devices in these regions. The default is all regions that the caller sees; for the
+    /// provider, without those of tenants.
     pub regions: Option<Vec<String>>,
     /// Devices that come into the target before the job ends count, too.
     #[serde(default)]
@@ -89,6 +90,7 @@ impl NewJob {
     pub(super) fn record(
         &self,
         scope: &Scope,
+        accounts: &ClusterAccounts,
         created_ts: i64,
         suffix: IdSuffix,
     ) -> Result<JobRecord, NewJobError> {
@@ -105,7 +107,7 @@ impl NewJob {
             payload: command.payload,
             by: scope.author(),
             tenant: scope.tenant().map(|tenant| tenant.name.to_string()),
-            regions: self.regions(scope)?,
+            regions: self.regions(scope, accounts)?,
             target: self.target.clone(),
             include_later: self.include_later,
             only_while: self.only_while.clone(),
@@ -136,15 +138,29 @@ impl NewJob {
         }
     }
 
-    fn regions(&self, scope: &Scope) -> Result<VisibleRegions, NewJobError> {
+    fn regions(
+        &self,
+        scope: &Scope,
+        accounts: &ClusterAccounts,
+    ) -> Result<VisibleRegions, NewJobError> {
         let Some(names) = &self.regions else {
-            return Ok(scope.regions().clone());
+            return Ok(default_regions(scope, accounts));
         };
         let is_name = |region: &String| (1..=ID_BYTES_MAX).contains(&region.len());
         if !(1..=REGIONS_MAX).contains(&names.len()) || !names.iter().all(is_name) {
             return Err(NewJobError::Regions);
         }
         Ok(VisibleRegions::only(names.iter().cloned()))
+    }
+}
+
+/// The regions of the caller. If some of them are the provider's, those of tenants are left out.
+fn default_regions(scope: &Scope, accounts: &ClusterAccounts) -> VisibleRegions {
+    let names = scope.regions().names().into_iter().flatten();
+    let own = names.filter(|region| accounts.tenant_of_region(region).is_none());
+    match Vec::from_iter(own.cloned()) {
+        own if own.is_empty() => scope.regions().clone(),
+        own => VisibleRegions::only(own),
     }
 }
 
@@ -162,7 +178,7 @@ mod tests {
                 regions: region.map(|region| vec![region.to_owned()]),
                 ..NewJob::default()
             };
-            new.record(&scope, 5, IdSuffix(10))
+            new.record(&scope, &ClusterAccounts::default(), 5, IdSuffix(10))
         };
         for region in [None, Some("hel")] {
             assert_eq!(record(region).unwrap().regions, *scope.regions());

@@ -14,9 +14,10 @@ use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::questions::ANSWER_DEVICES_MAX;
 
+use super::conditions::JobConditions;
 use super::target::TargetSearch;
 use super::turn::{JobTurn, JobTurnError};
-use super::{due, listeners, roster};
+use super::{due, listeners, progress, roster};
 use crate::commands::message;
 use crate::commands::record::{CommandRecord, id_in_job};
 use crate::job_record::JobRecord;
@@ -94,8 +95,15 @@ impl<'a> JobRound<'a> {
         shards.all(|shard| !states.is_in(device, shard.index))
     }
 
-    fn due(&self, job: &JobRecord, device: &str, states: &DeviceStates) -> Option<CommandRecord> {
-        let command = due::command(self.turn.node, job, device, states);
+    /// The command for a device, before the check of the conditions.
+    fn command(
+        &self,
+        job: &JobRecord,
+        device: &str,
+        states: &DeviceStates,
+    ) -> Option<CommandRecord> {
+        let region = due::region(self.turn.node, job, device, states)?;
+        let command = due::command(self.turn.node, job, device, &region);
         command.filter(|_| self.knows(device, states))
     }
 
@@ -121,12 +129,8 @@ impl<'a> JobRound<'a> {
 
     async fn add_later_devices(&self, job: &JobRecord) -> Result<(), JobTurnError> {
         let node = self.turn.node;
-        let target = job
-            .target
-            .as_ref()
-            .filter(|_| job.include_later && job.is_running());
-        let Some(search) = target.and_then(|target| TargetSearch::new(node, target, job.scope()))
-        else {
+        let takes_more = job.include_later && job.is_running();
+        let Some(search) = TargetSearch::new(node, job).filter(|_| takes_more) else {
             return Ok(());
         };
         let known = roster::devices(node, &job.id);
@@ -150,7 +154,11 @@ impl<'a> JobRound<'a> {
         until: Instant,
     ) -> Result<(), JobTurnError> {
         let mut waiting = due::waiting(self.turn.node, job);
-        if waiting.is_empty() && !job.include_later && self.failure.is_none() {
+        if waiting.is_empty()
+            && !job.include_later
+            && self.failure.is_none()
+            && !progress::may_send_again(self.turn.node, job).await
+        {
             let plan = |known: Records<'_>| {
                 let mut job = Arc::unwrap_or_clone(still_running(known, job)?);
                 job.completed_ts = Some(wall_ms());
@@ -162,11 +170,14 @@ impl<'a> JobRound<'a> {
             .retain(|one| !job.wait_for_connection || connected.contains(&id_in_job(&job.id, one)));
         'round: for devices in waiting.chunks(ANSWER_DEVICES_MAX) {
             let states = DeviceStates::read(self.turn.node, &job.scope(), devices).await?;
+            let conditions = JobConditions::read(self.turn.node, job, devices, &states).await;
             for device in devices {
                 if self.sent == SENDS_MAX || self.sent > 0 && runtime::now() > until {
                     break 'round;
                 }
-                if self.due(job, device, &states).is_some() {
+                if conditions.check(device, None).is_ok()
+                    && self.command(job, device, &states).is_some()
+                {
                     self.send_if_due(job, device).await?;
                 }
             }
@@ -179,9 +190,15 @@ impl<'a> JobRound<'a> {
         let (node, id) = (self.turn.node, id_in_job(&job.id, device));
         // The device may have changed while the commands before were sent.
         let states = DeviceStates::of_one(node, &job.scope(), device).await?;
-        let Some(mut command) = self.due(job, device, &states) else {
+        let Some(mut command) = self.command(job, device, &states) else {
             return Ok(());
         };
+        let conditions = JobConditions::read(node, job, &[device.to_owned()], &states).await;
+        // A connection that is newer than the position withholds the command.
+        let Ok(confirmed_ts) = conditions.check(device, None) else {
+            return Ok(());
+        };
+        command.confirmed_ts = confirmed_ts;
         let Some(message) = message(&command, &id) else {
             return Ok(());
         };

@@ -10,11 +10,12 @@ use meridian_queries::located::candidates_in;
 use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::vehicles::Vehicles;
 
-use crate::job_record::JobTarget;
+use crate::job_record::{JobRecord, JobTarget};
 
 /// Finds the devices of a target by their last positions.
 pub(super) struct TargetSearch<'a> {
     node: &'a Node,
+    job: &'a JobRecord,
     target: &'a JobTarget,
     scope: Scope,
     fence: Option<Arc<Fence>>,
@@ -23,8 +24,9 @@ pub(super) struct TargetSearch<'a> {
 }
 
 impl<'a> TargetSearch<'a> {
-    /// Returns `None` if the fence of the target does not exist.
-    pub(super) fn new(node: &'a Node, target: &'a JobTarget, scope: Scope) -> Option<Self> {
+    /// Returns `None` if the job has no target, or if the fence of its target does not exist.
+    pub(super) fn new(node: &'a Node, job: &'a JobRecord) -> Option<Self> {
+        let target = job.target.as_ref()?;
         let meta = node.cluster.meta.lock();
         let fence = match &target.fence {
             Some(id) => Some(Arc::clone(meta.fences().get(id)?.1)),
@@ -32,8 +34,9 @@ impl<'a> TargetSearch<'a> {
         };
         Some(TargetSearch {
             node,
+            job,
             target,
-            scope,
+            scope: job.scope(),
             fence,
             fences_revision: meta.fences().revision,
             vehicles: meta.vehicles().clone(),
@@ -50,17 +53,23 @@ impl<'a> TargetSearch<'a> {
         fence.or(self.target.bbox.map(Area::Box)).or_else(circle)
     }
 
-    fn is_in_group(&self, key: &str) -> bool {
+    pub(super) fn is_in_group(&self, key: &str) -> bool {
         let group = (self.vehicles.get(key)).and_then(|vehicle| vehicle.group.as_ref());
         self.target.group.is_none() || self.target.group.as_ref() == group
     }
 
+    /// Whether the device with this key is in the area at this place. Without an area, it is.
+    pub(super) fn is_in_area(&self, key: &str, region: &str, at: Coordinate) -> bool {
+        self.area()
+            .is_none_or(|area| area.contains(region, key, at))
+    }
+
     /// Whether the device with this key is in the target. The scope of the job has read `states`.
-    pub(super) fn has(&self, key: &str, states: &DeviceStates) -> bool {
+    fn has(&self, key: &str, states: &DeviceStates) -> bool {
         self.is_in_group(key)
             && states.position(key).is_some_and(|last| {
-                let contains = |area: Area<'_>| area.contains(&last.region, key, last.fix.at);
-                self.area().is_none_or(contains)
+                self.job.reaches(self.node, &last.region)
+                    && self.is_in_area(key, &last.region, last.fix.at)
             })
     }
 

@@ -7,6 +7,7 @@ use meridian_core::session::Mail;
 use meridian_mqtt::reason::ReasonCode;
 use tokio::sync::oneshot;
 
+use super::commands::withhold_outdated;
 use super::conversation::SessionParts;
 use super::packets::PacketStream;
 use super::scope::SessionScope;
@@ -23,6 +24,8 @@ pub(super) fn take_mail(
     let now = runtime::now();
     for mail in mail {
         match mail {
+            Mail::Deliver(delivery, _) if withhold_outdated(scope, &delivery.properties, false) => {
+            }
             Mail::Deliver(delivery, shared_delivery) => {
                 parts.shared.deliver(scope, delivery, shared_delivery, now);
                 while let Some(packet) = scope.session.poll_packet() {

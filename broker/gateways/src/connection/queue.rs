@@ -16,6 +16,7 @@ use meridian_shard::{
     packet_id_of,
 };
 
+use super::commands::withhold_outdated;
 use super::groups::SharedMessages;
 use super::link::AcceptedClient;
 use super::loss_notice::{LossNotice, NOTICE_HANDLE};
@@ -261,11 +262,8 @@ impl QueueProgress {
                     }
                     return self.without_message(seq);
                 };
-                let groups: Vec<TopicFilter> = queued
-                    .groups
-                    .iter()
-                    .filter_map(|it| it.parse().ok())
-                    .collect();
+                let groups = queued.groups.iter().filter_map(|it| it.parse().ok());
+                let groups: Vec<TopicFilter> = groups.collect();
                 let is_withheld = !scope.context.rights.may_receive(&message.topic);
                 if is_withheld || !is_resumed && scope.link.has_left(&groups) {
                     return self.withhold(shared, seq, queued);
@@ -278,6 +276,11 @@ impl QueueProgress {
                 )
             }
         };
+        // No job sends at QoS 2, and such a flow must be completed.
+        if qos != QoS::ExactlyOnce && withhold_outdated(scope, &message.properties, is_resumed) {
+            self.remove(seq);
+            return PreparedEntry::Skipped;
+        }
         let delivery = message.delivery(qos, retain, ids.clone(), now_ms, seq.try_into().ok());
         if is_resumed {
             return PreparedEntry::Resumed(Resume::Publish(delivery));

@@ -74,7 +74,8 @@ pub(super) struct NewJobArgs {
     #[arg(long, value_name = "WEST,SOUTH,EAST,NORTH", group = "receivers")]
     #[arg(allow_hyphen_values = true, value_parser = degrees::<4>)]
     bbox: Option<[f64; 4]>,
-    /// Only devices in this region; may be repeated. Default: all regions that you see
+    /// Only devices in this region; may be repeated. Default: your regions, but for the provider
+    /// none of a tenant
     #[arg(long = "region", value_name = "REGION")]
     regions: Vec<String>,
     /// Also devices that enter the area or join the group before the job ends
@@ -90,6 +91,9 @@ pub(super) struct NewJobArgs {
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     expires_in: Duration,
+    /// Only check the job and count its devices
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     api: ApiArgs,
 }
@@ -125,6 +129,13 @@ struct ShownJobDevice {
     region: Option<String>,
     state: String,
     command: Option<ShownJobCommand>,
+    name: Option<String>,
+    waiting_for: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct ShownJobTrial {
+    devices: u64,
 }
 
 #[derive(Deserialize)]
@@ -174,6 +185,12 @@ fn add(new: &NewJobArgs) -> CommandResult {
         "only_while": new.only_while,
         "wait_for_connection": !new.no_wait_for_connection,
     });
+    if new.dry_run {
+        let trial = new.api.exchange("POST", "/api/v1/jobs/preview", &body)?;
+        return new.api.print(&trial, |ShownJobTrial { devices }| {
+            print_stdout!("no job was added; devices: {devices}. Leave out --dry-run to add it");
+        });
+    }
     let job = new.api.exchange("POST", "/api/v1/jobs", &body)?;
     new.api.print(&job, |job: ShownJob| {
         let (id, count) = (display(&job.id), job.totals.devices);
@@ -200,14 +217,30 @@ fn show(id: &str, state: Option<&str>, api: &ApiArgs) -> CommandResult {
     print_stdout!();
     print_jobs(&[job]);
     print_stdout!();
-    let headings = ["device", "region", "state", "sent", "answer"];
+    let headings = [
+        "device",
+        "region",
+        "state",
+        "sent",
+        "answer",
+        "name",
+        "waiting_for",
+    ];
     print_list(api, &answer, headings, |device: ShownJobDevice| {
         let sent = device
             .command
             .as_ref()
             .map(|command| utc_time(command.sent_ts));
         let reply = device.command.and_then(|command| command.answer);
-        cells![device.device, device.region, device.state, sent, reply]
+        cells![
+            device.device,
+            device.region,
+            device.state,
+            sent,
+            reply,
+            device.name,
+            device.waiting_for
+        ]
     })
 }
 

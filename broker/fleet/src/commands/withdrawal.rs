@@ -1,0 +1,191 @@
+//! Takes a command out of the session in which it waits for its device.
+//!
+//! `find the unsent copy ─► delete it in the log ─► check that the client has not connected
+//! meanwhile ─► record`. Only then is it certain that the device never gets the command.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_auth::Scope;
+use meridian_base::clock::wall_ms;
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_base::runtime;
+use meridian_cluster::table::{TableError, key_of};
+use meridian_core::session::{Audience, SessionHandle};
+use meridian_core::shards::Shard;
+use meridian_node::catch_up::{NoMetaLeader, catch_up};
+use meridian_node::node::Node;
+use meridian_shard::{Reply, StoredSession, log};
+
+use super::record::{CommandRecord, CommandState};
+use super::subscribers::{is_device, subscribers};
+use crate::named_device::{NamedDevice, NamedDeviceError};
+
+/// Maximum wait for the leader of a home shard, and for a command on its way into a session.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+const SESSION_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Why a command was not withdrawn.
+#[derive(Debug, thiserror::Error)]
+pub enum WithdrawError {
+    #[error("the device has no single command {id}")]
+    Unknown { id: String },
+    #[error("it is too late to withdraw the command: the device has received it")]
+    Delivered,
+    #[error(
+        "it is too late to withdraw the command: it does not wait unsent in a session of the \
+         device, so the device may have it"
+    )]
+    MayBeSent,
+    #[error("the cluster has not confirmed that the command is withdrawn: try again")]
+    Unconfirmed,
+    #[error(transparent)]
+    Device(#[from] NamedDeviceError),
+    #[error(transparent)]
+    NoLeader(#[from] NoMetaLeader),
+    #[error(transparent)]
+    Table(#[from] TableError),
+}
+
+impl OperationError for WithdrawError {
+    fn kind(&self) -> OperationErrorKind {
+        match self {
+            Self::Unknown { .. } => OperationErrorKind::NotFound,
+            Self::Delivered | Self::MayBeSent => OperationErrorKind::Conflict,
+            Self::Unconfirmed | Self::NoLeader(_) => OperationErrorKind::Unavailable,
+            Self::Device(error) => error.kind(),
+            Self::Table(error) => error.kind(),
+        }
+    }
+
+    fn field(&self) -> Option<&str> {
+        match self {
+            Self::Device(error) => error.field(),
+            _ => None,
+        }
+    }
+}
+
+/// Withdraws a single command. A repeated call succeeds, and keeps the time of the first one.
+pub async fn withdraw(
+    node: &Node,
+    scope: &Scope,
+    device: NamedDevice<'_>,
+    id: &str,
+) -> Result<Arc<CommandRecord>, WithdrawError> {
+    let record_id = format!("{}/{id}", device.find(node, scope).await?.key);
+    catch_up(node).await?;
+    let unknown = || WithdrawError::Unknown { id: id.to_owned() };
+    let commands = node.table::<CommandRecord>(scope);
+    // An id with a slash could name the command of another device.
+    let command = commands.get(&record_id).filter(|command| command.id == id);
+    let command = command.ok_or_else(unknown)?;
+    match command.state(wall_ms()) {
+        CommandState::Withdrawn => return Ok(command),
+        CommandState::Delivered | CommandState::Answered => return Err(WithdrawError::Delivered),
+        CommandState::Queued | CommandState::Expired => {}
+    }
+    for copy in waiting_copies(node, &command, &record_id).await? {
+        copy.delete(node).await?;
+    }
+    let withdrawn = |command: &CommandRecord| {
+        command.withdrawn_ts.is_none().then(|| CommandRecord {
+            withdrawn_ts: Some(wall_ms()),
+            ..command.clone()
+        })
+    };
+    (commands.update(&record_id, withdrawn).await?).ok_or_else(unknown)
+}
+
+/// The unsent copies of a command, if each session of its device has one. Those of other sessions
+/// are among them, because a bridge could still pass one on.
+async fn waiting_copies<'a>(
+    node: &'a Node,
+    command: &CommandRecord,
+    record_id: &str,
+) -> Result<Vec<UnsentCopy<'a>>, WithdrawError> {
+    let key = key_of::<CommandRecord>(record_id);
+    let (mut copies, mut has_device) = (Vec::new(), false);
+    for session in subscribers(node, command, record_id, Audience::Queued) {
+        let is_own = is_device(node, command, &session);
+        match UnsentCopy::find(node, &session, &key).await? {
+            None if is_own => return Err(WithdrawError::MayBeSent),
+            copy => copies.extend(copy),
+        }
+        has_device |= is_own;
+    }
+    has_device.then_some(copies).ok_or(WithdrawError::MayBeSent)
+}
+
+/// The message of a command in the queue of an offline client. No connection has sent it.
+struct UnsentCopy<'a> {
+    home: &'a Shard,
+    deletion: log::Settle,
+    /// The last connection of the client.
+    connection_epoch: u64,
+}
+
+impl<'a> UnsentCopy<'a> {
+    async fn find(
+        node: &'a Node,
+        session: &SessionHandle,
+        key: &str,
+    ) -> Result<Option<Self>, WithdrawError> {
+        let client_id = &*session.client_id;
+        let home = node.shards.get(node.shards.home_of(client_id));
+        catch_up_with(node, home).await?;
+        let is_decided = |it: &StoredSession| it.record.connected || !places(it, key).is_empty();
+        let has_arrived = || home.with_session(client_id, is_decided).unwrap_or(true);
+        runtime::poll_until(
+            runtime::now() + SESSION_TIMEOUT,
+            SESSION_INTERVAL,
+            has_arrived,
+        )
+        .await;
+        let copy = home.with_session(client_id, |session| {
+            let (record, settled) = (&session.record, places(session, key));
+            let is_unsent = !record.connected && *settled.first()? >= record.unsent_from;
+            is_unsent.then(|| UnsentCopy {
+                home,
+                deletion: log::Settle {
+                    client_id: client_id.to_owned(),
+                    session_epoch: record.epoch,
+                    settled,
+                    ..Default::default()
+                },
+                connection_epoch: record.connection_epoch,
+            })
+        });
+        Ok(copy.flatten())
+    }
+
+    async fn delete(self, node: &Node) -> Result<(), WithdrawError> {
+        let (home, client_id) = (self.home, self.deletion.client_id.clone());
+        let reply = home
+            .propose(log::command::Body::Settle(self.deletion))
+            .await;
+        if !matches!(reply, Ok(Reply::Done)) {
+            return Err(WithdrawError::Unconfirmed);
+        }
+        catch_up_with(node, home).await?;
+        let last = home.with_session(&client_id, |session| session.record.connection_epoch);
+        let has_stayed_away = last == Some(self.connection_epoch);
+        has_stayed_away
+            .then_some(())
+            .ok_or(WithdrawError::MayBeSent)
+    }
+}
+
+async fn catch_up_with(node: &Node, home: &Shard) -> Result<(), WithdrawError> {
+    let is_current = node.shards.catch_up_with(home, SESSION_TIMEOUT).await;
+    is_current.then_some(()).ok_or(WithdrawError::Unconfirmed)
+}
+
+/// The sequence numbers of the command with this key in the queue of a session.
+fn places(session: &StoredSession, key: &str) -> Vec<u64> {
+    let places = session.queue.iter().filter_map(|(seq, entry)| {
+        let message = entry.queued.as_ref()?.message.as_ref()?;
+        (message.correlation_data.as_deref()? == key.as_bytes()).then_some(*seq)
+    });
+    places.collect()
+}
