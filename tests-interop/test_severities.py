@@ -5,6 +5,7 @@ import time
 
 import pytest
 from fleet_api import call, done, get, running, until
+from playwright.sync_api import expect
 
 HOUR_S = 3600
 
@@ -93,3 +94,27 @@ def test_each_company_has_its_own_severities_and_critical_alerts_also_after_a_ki
             assert {one["region"] for one in found} == {f"{tenant}:hel"}
         path = f"alerts/{found[0]['event_id']}/acknowledged"
         assert call(node, "PUT", path, user="boss@acme")[0] == 404
+
+
+def test_an_old_sos_is_first_and_in_a_banner_until_it_is_acknowledged(own_broker, open_page):
+    node = own_broker
+    alarms(node, "van", ["sos"], 50 * HOUR_S)
+    alarms(node, "bus", ["door"])
+    until(lambda: critical(node, "van"))
+    page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?open=1")
+    rows, banner = page.locator(".alert-list .row"), page.locator(".banner.critical")
+    expect(rows).to_contain_text(["van raised an alarm: sos", "bus raised an alarm: door"])
+    page.get_by_role("button", name="Acknowledge all").click()
+    page.get_by_role("dialog").get_by_role("button", name="Acknowledge").click()
+    expect(rows).to_have_count(1)
+    banner.click()
+    page.get_by_role("button", name="Acknowledge", exact=True).click()
+    expect(banner).to_have_count(0)
+    assert critical(node, "van") == []
+
+    page.get_by_role("button", name="Severities").click()
+    page.get_by_label("Another alarm that is critical").fill("powerCut")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    alarms(node, "truck", ["powerCut"], 2 * HOUR_S)
+    expect(banner).to_contain_text("truck raised an alarm: powerCut")
