@@ -66,8 +66,9 @@ pub(crate) fn guarded() -> Routes {
         "customers": links::list, links::add, links::revoke;
         "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
         "devices": devices::figures::list, forget::forget_silent, forget::forget;
-        "devices": commands::list, commands::send;
+        "devices": commands::list, commands::send, commands::withdraw;
         "jobs": jobs::list, jobs::add, jobs::get, jobs::list_devices, jobs::cancel;
+        "jobs": jobs::preview;
         "vehicles": vehicles::list, vehicles::get, vehicles::put, vehicles::remove;
         "vehicles": vehicles::files::import, vehicles::files::export;
         "alerts": alerts::list, severities::list_critical, severities::get, severities::put;
