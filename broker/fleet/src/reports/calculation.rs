@@ -236,6 +236,8 @@ mod tests {
             end: end.map(at),
             distance_m: 500.0,
             stop_s: end.and(Some(1)),
+            carried: false,
+            estimated: false,
         });
         let day = &rules.day_rows(&trips)[0];
         assert_eq!(
