@@ -42,7 +42,9 @@ def test_each_vehicle_has_a_description_and_a_week_of_trips_and_visits(demo):
 def test_the_past_leaves_no_open_alert_and_the_rule_tells_only_of_the_sos(demo):
     [sos] = get(demo, "alerts/critical")["data"]
     assert (sos["reason"], sos["vehicle"]["name"]) == ("sos", "Truck 3")
-    assert get(demo, f"alerts?acknowledged=false&until={sos['ts'] - 600_000}")["data"] == []
+    warnings = f"alerts?severity=warning&until={sos['ts'] - 600_000}"
+    assert get(demo, f"{warnings}&acknowledged=true")["data"]
+    assert get(demo, f"{warnings}&acknowledged=false")["data"] == []
     [message] = until(lambda: get(demo, "rule-messages")["data"])
     assert "MRD-103" in message["text"]
 
@@ -56,7 +58,7 @@ def test_the_printed_link_shows_a_vehicle_to_a_customer(demo):
 
 
 def test_an_outage_is_corrected_and_a_second_start_keeps_the_changes_of_the_user(tmp_path):
-    with running_demo(tmp_path, "--nodes=1", "--devices=2", "--speed=20") as first:
+    with running_demo(tmp_path, "--nodes=1", "--devices=3", "--speed=20") as first:
         # The van is too fast only where it has no network.
         speeding = until(lambda: get(first, "alerts?device=hki-2&type=deviceOverspeed")["data"])[0]
         assert get(first, f"devices/hki-2/track?since={speeding['ts']}")["data"][0]["late"]
@@ -66,9 +68,9 @@ def test_an_outage_is_corrected_and_a_second_start_keeps_the_changes_of_the_user
         until(lambda: "did not kill node 1" in first.output())
         past = f"devices/hki-1/track?{WEEK}&until={speeding['ts']}"
         track = get(first, past)["data"]
-    with running_demo(tmp_path, "--nodes=1", "--devices=3") as second:
+    with running_demo(tmp_path, "--nodes=1", "--devices=4") as second:
         names = [vehicle["name"] for vehicle in get(second, "vehicles")["data"]]
-        assert sorted(names) == ["Renamed", "Truck 3", "Van 2"]
+        assert sorted(names) == ["Courier 4", "Renamed", "Truck 3", "Van 2"]
         assert call(second, "GET", "fences/ateneum")[0] == 404
         assert get(second, past)["data"] == track
         assert len(get(second, "alerts/critical")["data"]) == 1

@@ -65,7 +65,7 @@ pub(super) fn fences() -> Value {
                 "radius_m": SITE_RADIUS_M,
                 "place_only": index >= DEPOTS,
                 // Driving past is no visit.
-                "confirm_s": 120,
+                "confirm_s": 45,
             },
         })
     };

@@ -20,7 +20,7 @@ pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 /// Seven whole days, and today.
 const PAST_MS: i64 = 8 * DAY_MS;
 /// Longer than `geo.stop_after`, so that a stop ends its trip.
-const STOP_MS_MIN: i64 = 6 * MINUTE_MS;
+const STOP_MS_MIN: i64 = 5 * MINUTE_MS;
 const TRIP_M_MIN: f64 = 400.0;
 
 static STREETS: LazyLock<Streets> =
@@ -75,7 +75,8 @@ impl Itinerary {
         (vehicle, now_ms).hash(&mut dice);
         // The vehicles are at different points of their trips when the demo starts.
         let busy_from_ms = match vehicle {
-            SHUTTLE => now_ms,
+            // Its first outage begins when the page is open.
+            SHUTTLE => now_ms + MINUTE_MS / 2,
             _ => now_ms - i64::from(vehicle.0 * 137 % 1500) * 1000,
         };
         let first_ms = if vehicle.is_hired() {

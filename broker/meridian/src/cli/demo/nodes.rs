@@ -82,6 +82,9 @@ impl DemoNodes {
                 .env("MERIDIAN__DASHBOARD__DEMO", "true")
                 // The blocks of the town are short, and a trail must not cut through them.
                 .env("MERIDIAN__GEO__MIN_DISTANCE", "10m")
+                // A trip then begins and ends within the small fence of a customer.
+                .env("MERIDIAN__GEO__STOP_DISTANCE", "15m")
+                .env("MERIDIAN__GEO__STOP_AFTER", "2m")
                 // The vehicles race with `--speed`.
                 .env("MERIDIAN__GEO__MAX_SPEED", "off")
                 .env("MERIDIAN__SINKS__EVENTS__TYPE", "file")

@@ -107,7 +107,9 @@ impl DemoSetup {
 
     /// The dispatchers of a company would have seen the warnings of the past week.
     async fn acknowledge_past(&self) -> CommandResult {
-        let open = self.list("alerts?acknowledged=false").await?;
+        let open = self
+            .list("alerts?severity=warning&acknowledged=false")
+            .await?;
         let warnings = open.iter().filter(|alert| alert["severity"] == "warning");
         let ids: Vec<&Value> = warnings.map(|alert| &alert["event_id"]).collect();
         for ids in ids.chunks(BATCH_MAX) {

@@ -20,7 +20,8 @@ use crate::cli::client::{ConnectOptions, MqttClient};
 
 const FIX_INTERVAL: Duration = Duration::from_secs(3);
 const FIX_INTERVAL_MIN: Duration = Duration::from_millis(100);
-const PARKED_FIX_INTERVAL: Duration = Duration::from_secs(60);
+/// A job for parked vehicles needs a position of the last 30 seconds.
+const PARKED_FIX_INTERVAL: Duration = Duration::from_secs(20);
 /// The hired vehicles share this rate, which nodes without optimisation can take on two cores.
 const HIRED_FIXES_PER_S: u32 = 200;
 /// Longer than `geo.offline_grace`, so that the vehicle is shown as offline.
