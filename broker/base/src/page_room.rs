@@ -3,7 +3,7 @@
 //! If several sources each give one page and one further entry, the first page of their merged
 //! entries has no gap, and an entry beyond it shows that the list goes on.
 
-/// Entries of one page, whatever limit its reader asks for.
+/// Entries of one page, also if its reader asks for more.
 pub const PAGE_ENTRIES_MAX: usize = 1000;
 /// Size of the texts at which a page is closed.
 const PAGE_BYTES_MAX: usize = 256 << 10;

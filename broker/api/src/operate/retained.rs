@@ -1,7 +1,7 @@
 //! The routes of retained messages.
 //!
-//! The access rules of MQTT do not apply here. So the list has no payloads, and only an admin, who
-//! writes those rules, reads one.
+//! The access rules of MQTT do not apply here. So the list has no payloads, and reading one needs
+//! the role that writes those rules.
 
 use axum::Json;
 use axum::extract::State;
