@@ -149,7 +149,7 @@ def test_the_page_has_addresses_where_no_fence_names_the_place(tmp_path, geocode
         expect(page.get_by_text("Near Satamatie, Kalkku")).to_be_visible()
         expect(page.get_by_role("link", name="© OpenStreetMap")).to_be_visible()
         page.get_by_text("Trips of the last day").click()
-        expect(page.locator(".trips b")).to_have_text(["Depot to Satamatie, Kalkku"])
+        expect(page.locator(".trip .hidden")).to_have_text(["Depot to Satamatie, Kalkku"])
         page.goto(f"{node.url}/#/reports?vehicle=van&from=2020-01-01")
         expect(page.get_by_role("cell", name="Satamatie, Kalkku")).to_be_visible()
         assert [query["lat"] for _, query, _ in geocoder.requests] == ["61.1000"]

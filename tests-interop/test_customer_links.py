@@ -254,11 +254,12 @@ def test_a_dispatcher_makes_a_link_and_a_customer_follows_it_on_a_phone(node, op
     phone.on("request", lambda request: asked.append(request.url))
     phone.goto(page.evaluate("navigator.clipboard.readText()"))
     expect(phone.get_by_role("heading")).to_have_text("Order <b>7</b>")
-    expect(phone.get_by_text("62.97000, 25.00000")).to_be_visible()
+    place = phone.get_by_text(re.compile(r"Last position .* km [a-z-]+ of \w"))
+    first_place = place.inner_text().split("): ")[1]
     phone.wait_for_selector(".map[data-ready]")
     assert phone.evaluate("document.documentElement.scrollWidth") == PHONE["viewport"]["width"]
     node.report("van-7", (200, 62.98, 25), token=ADMIN)
-    expect(phone.get_by_text("62.98000, 25.00000")).to_be_visible()
+    expect(place).not_to_contain_text(first_place)
     node.report("van-7", (0, 63, 25), token=ADMIN)
     expect(phone.get_by_role("status")).to_contain_text("The vehicle has arrived")
     expect(phone.locator(".map")).to_have_count(0)

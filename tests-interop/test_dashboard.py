@@ -1,12 +1,8 @@
-"""Tests the dashboard in a real browser, and takes the pictures of the documentation.
-
-MERIDIAN_PICTURES names the folder for the pictures. Without it, they go to a temporary one.
-"""
+"""Tests the dashboard in a real browser."""
 
 import json
 import os
 import re
-import signal
 import subprocess
 import time
 import urllib.error
@@ -135,6 +131,10 @@ def test_the_page_says_why_a_vehicle_does_not_report(node, open_page):
     page.get_by_role("option", name="Van 4").click()
     page.get_by_text("Why is a position missing?").click()
     expect(page.get_by_role("listitem").filter(has_text="Refused:")).to_have_count(1)
+    # The node writes them in English only.
+    expect(page.locator("samp")).to_have_count(0)
+    page.get_by_label("Show the technical details").check()
+    expect(page.locator("samp")).to_have_count(2)
 
     page.get_by_role("link", name="Back to all vehicles").click()
     page.get_by_label("Find a vehicle or a fence").fill("Van 5")
@@ -237,6 +237,8 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
 
     report("truck-11", now, 0, 61.00)
     wait_for_history(node, "truck-11")
+    put_circle(node, "Barn", 61.02, 26)
+    put_circle(node, "Silo", 61.047, 26)
     report("truck-12", yesterday, -10, 61.00)
     report("truck-12", yesterday, -5, 61.02)
     report("truck-12", yesterday, 5, 61.06)
@@ -245,7 +247,7 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     # A service worker would hide the requests of the page from this test.
     page.add_init_script("delete Navigator.prototype.serviceWorker")
     page.goto(f"http://127.0.0.1:{node.http}/#/fleet/truck-12")
-    expect(page.get_by_text("Live", exact=True)).to_be_visible()
+    expect(page.get_by_role("img", name="Live")).to_be_visible()
     page.get_by_role("link", name="Today").click()
 
     def show(moment):
@@ -253,10 +255,10 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
         page.get_by_label("Time", exact=True).fill(moment.strftime("%H:%M"))
 
     show(yesterday)
-    expect(page.get_by_text("last seen 5 min before, at 61.02000, 26.00000")).to_be_visible()
-    expect(page.get_by_role("listitem").filter(has_text="1:50").first).to_be_visible()
+    expect(page.get_by_text("last seen 5 min before, in Barn")).to_be_visible()
+    expect(page.get_by_role("listitem").filter(has_text="13:50").first).to_be_visible()
     report("truck-12", yesterday, 0, 61.04)
-    expect(page.get_by_text("it was at 61.04000, 26.00000")).to_be_visible()
+    expect(page.get_by_text("it was 800 m south of Silo")).to_be_visible()
     show(yesterday - timedelta(days=1))
     expect(page.get_by_text("The history has no position up to")).to_be_visible()
     expect(page.get_by_text("No trip on that day.")).to_be_visible()
@@ -267,11 +269,11 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     page.route(re.compile(r"/reports/trips\?"), lambda route: route.fulfill(
         json=route.fetch().json() | {"log_since": short["meta"]["log_since"]}))
     show(yesterday - timedelta(days=2))
-    expect(page.get_by_text(re.compile(r"^Complete since .*2:00"))).to_be_visible()
+    expect(page.get_by_text(re.compile(r"^Complete since .*14:00"))).to_be_visible()
     expect(page.get_by_text("No trip on that day.")).to_have_count(0)
     page.get_by_role("link", name="Print or export this day").click()
     expect(page.get_by_role("heading", name="Trips, ")).to_be_visible()
-    expect(page.get_by_text(re.compile(r"^Complete since .*2:00"))).to_be_visible()
+    expect(page.get_by_text(re.compile(r"^Complete since .*14:00"))).to_be_visible()
     expect(page.get_by_text("Nothing of this kind")).to_have_count(0)
     page.go_back()
     page.get_by_role("link", name="Back to now").click()
@@ -282,9 +284,9 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     report("truck-13", now, -10, 61.98)
     report("truck-13", now, -2, 62)
     entered = page.get_by_role("option", name="truck-13 entered Mill")
-    expect(entered).to_contain_text([f"{now - timedelta(minutes=2):%-I:%M}"])
+    expect(entered).to_contain_text([f"{now - timedelta(minutes=2):%H:%M}"])
     report("truck-13", now, -6, 62.001)
-    expect(entered).to_contain_text([f"{now - timedelta(minutes=6):%-I:%M}"])
+    expect(entered).to_contain_text([f"{now - timedelta(minutes=6):%H:%M}"])
     expect(entered).to_have_count(1)
 
 
@@ -321,30 +323,35 @@ def test_yesterday_at_14_is_three_steps_away_and_can_be_replayed(node, open_page
     page.get_by_role("link", name="Yesterday").click()
     page.get_by_label("Time", exact=True).fill("14:00")
     answer, slider = page.locator(".answer"), page.get_by_role("slider")
-    expect(answer).to_contain_text(re.compile(r"At 2:00\sPM, .* in Quarry"))
-    expect(page.locator(".trips b")).to_have_text(
-        ["Depot North to Quarry", "Quarry to Depot North"])
+    expect(answer).to_contain_text(re.compile(r"At 14:00, .* in Quarry"))
+    expect(page.locator(".trip")).to_contain_text(["13:40 – 13:50", "14:20 – 14:30"])
+    expect(page.locator(".stop")).to_have_text(["Depot North", "Quarry30 min stop", "Depot North"])
+    expect(page.locator(".day-sums dd")).to_have_text(["22.2 km", "20 min", "2"])
+    timeline = page.get_by_role("region", name="Timeline")
+    expect(timeline).to_contain_text("up to 67 km/h")
+    timeline.get_by_role("button", name="tipper-1 entered Quarry").click()
+    expect(answer).to_contain_text(re.compile("At 13:50, .* entered Quarry"))
 
-    slider.fill(str(13 * 60 + 44))
     slider.press("ArrowRight")
-    expect(answer).to_contain_text(re.compile(r"At 1:45\sPM, it was at 63.05000"))
+    expect(answer).to_contain_text("At 13:51")
     page.get_by_role("button", name="Quarry to Depot North").click()
-    expect(page.locator(".ends")).to_have_text(re.compile(r"2:20\sPM2:30\sPM"))
+    expect(timeline.locator(".hours")).to_have_text(re.compile("^14:20.*14:29$"))
     page.get_by_label("Speed of the replay").select_option("300")
     page.get_by_role("button", name="Replay").click()
-    expect(answer).to_contain_text(re.compile(r"At 2:30\sPM, it was in Depot North"))
+    expect(answer).to_contain_text(re.compile(r"At 14:30, it was in Depot North"))
     expect(page.get_by_role("button", name="Replay")).to_be_visible()
 
     # The address has the moment and the trip.
     expect(page).to_have_url(re.compile(f"at={int(begins.timestamp() + 3600) * 1000}&trip="))
     page.reload()
     expect(page.get_by_role("button", name="Quarry to Depot North", pressed=True)).to_be_visible()
-    expect(answer).to_contain_text(re.compile(r"At 2:30\sPM"))
+    expect(answer).to_contain_text(re.compile(r"At 14:30"))
 
 
 def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_page):
     def ring(name):
-        send(node, name, json.dumps({"ts": int(time.time()), "lat": 50, "lon": 9, "alarm": "sos"}))
+        fix = {"ts": int(time.time()), "lat": 50, "lon": 9, "alarm": "door"}
+        send(node, name, json.dumps(fix))
 
     page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?vehicle=bell&types=alarm")
     rows = page.get_by_role("listbox").get_by_role("option")
@@ -375,7 +382,7 @@ def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_pag
     page.wait_for_function("ms => localStorage.getItem('meridian.seen') >= ms", arg=newest)
     address = page.url
     page.goto("about:blank")
-    later = {"ts": int(time.time()) + 1, "lat": 50, "lon": 9, "alarm": "sos"}
+    later = {"ts": int(time.time()) + 1, "lat": 50, "lon": 9, "alarm": "door"}
     send(node, "bell-5", json.dumps(later))
     page.goto(address)
     expect(rows).to_have_count(5)
@@ -508,11 +515,11 @@ api_token = "{TOKEN}"
         page.get_by_label("Token").fill(TOKEN)
         page.get_by_role("button", name="Sign in").click()
         page.get_by_role("link", name="Operations").click()
-        expect(page.get_by_text("Up for")).to_be_visible()
+        expect(page.get_by_text("running for")).to_be_visible()
         # The service worker serves the files of the page from then on, and the session goes on.
         page.evaluate("navigator.serviceWorker.ready")
         page.reload()
-        expect(page.get_by_text("Up for")).to_be_visible()
+        expect(page.get_by_text("running for")).to_be_visible()
         assert page.evaluate("Boolean(navigator.serviceWorker.controller)")
     finally:
         broker.kill()
@@ -574,71 +581,6 @@ users_file = "users.toml"
         broker.kill()
 
 
-def three_ports():
-    """Returns the first of three free ports in a row."""
-    ports = [free_port()]
-    while len(ports) < 3:
-        port = free_port()
-        ports = [*ports, port] if port == ports[-1] + 1 else [port]
-    return ports[0]
-
-
-@pytest.fixture(scope="module")
-def demo(tmp_path_factory):
-    """Yields the HTTP port and the folder of a running demo with three nodes."""
-    folder = tmp_path_factory.mktemp("demo")
-    http = three_ports()
-    ports = [f"--port={three_ports()}", f"--ws-port={three_ports()}",
-             f"--cluster-port={three_ports()}", f"--http-port={http}"]
-    command = [os.environ["MERIDIAN_BIN"], "demo", "--devices=24", f"--data-dir={folder}", *ports]
-    with open(folder / "output", "w") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output)
-    deadline = time.monotonic() + 120
-    while "dashboard" not in (text := (folder / "output").read_text()):
-        assert process.poll() is None and time.monotonic() < deadline, text
-        time.sleep(0.2)
-    yield http, folder
-    process.send_signal(signal.SIGINT)
-    process.wait(timeout=120)
-
-
-def test_the_vehicles_of_the_demo_soon_cross_fences_at_real_speeds(demo):
-    http, _ = demo
-    left = first_entries(http, "alerts?type=geofenceExit")[0]
-    track = first_entries(http, f"devices/{left['device']}/track")
-    assert left["ts"] - track[0]["ts"] < 60_000
-    assert 1 < max(position["speed_mps"] for position in track) < 34
-
-
-def test_the_documentation_has_pictures_of_a_running_demo(demo, open_page, tmp_path):
-    http, _ = demo
-    folder = Path(os.environ.get("MERIDIAN_PICTURES", tmp_path))
-    folder.mkdir(exist_ok=True)
-    for name, view, options, ready in [
-        ("fleet", "fleet", {}, ".row"),
-        ("alerts", "alerts", {}, ".row"),
-        ("fences", "fences/hki-metro", {}, "form"),
-        ("operations", "operations", {"color_scheme": "dark"}, "tbody"),
-    ]:
-        page = open_page(f"http://127.0.0.1:{http}/#/{view}",
-                         viewport={"width": 1280, "height": 760}, **options)
-        expect(page.locator(ready).first).to_be_visible()
-        if name == "alerts":
-            page.locator(ready).first.click()
-        if name == "operations":
-            # A line with several points.
-            page.wait_for_function(
-                "() => /(L.*){3}/.test(document.querySelector('.chart .line').getAttribute('d'))")
-        else:
-            page.wait_for_selector(".map[data-ready]")
-            if "MERIDIAN_PICTURES" in os.environ:
-                # The last details of the map. They matter for the picture only.
-                page.wait_for_timeout(5000)
-        page.screenshot(path=folder / f"dashboard-{name}.png")
-        assert (folder / f"dashboard-{name}.png").stat().st_size > 10_000
-        page.close()
-
-
 @pytest.fixture(scope="module")
 def axe():
     """Returns the file of axe-core, which tests pages for people who use assistive technology."""
@@ -652,48 +594,3 @@ def serious_findings(page, view):
     assert report["passes"], "axe-core has tested nothing"
     return [(view, found["id"], found["nodes"][0]["html"], found["nodes"][0]["failureSummary"])
             for found in report["violations"] if found["impact"] in ("serious", "critical")]
-
-
-@pytest.mark.parametrize("theme", ["light", "dark"])
-def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):
-    http, _ = demo
-    # The report of visits then has a row.
-    visit = first_entries(http, "alerts?type=geofenceEnter")[0]
-    device = urllib.parse.quote(visit["device"], safe="")
-    # The policy of the page forbids foreign scripts.
-    page = open_page(f"http://127.0.0.1:{http}/#/fleet", viewport={"width": 1280, "height": 760},
-                     color_scheme=theme, bypass_csp=True)
-    page.add_script_tag(path=axe)
-    found = []
-    for view, ready in [
-        ("fleet", ".row"),
-        (f"fleet/{device}", ".facts"),
-        (f"fleet/{device}?at={int(time.time() * 1000)}", ".timeline"),
-        ("fences", ".row"),
-        ("fences/hki-metro", "form"),
-        ("reports?report=visits&from=2020-01-01", "tfoot"),
-        ("alerts", ".row"),
-        ("access", ".access .tools"),
-        ("operations", "tbody"),
-    ]:
-        page.evaluate("view => { location.hash = view }", f"#/{view}")
-        expect(page.locator(ready).first).to_be_visible()
-        if view == "alerts":
-            page.locator(ready).first.click()
-            expect(page.locator(".chosen")).to_be_visible()
-        found += serious_findings(page, view)
-    page.get_by_role("button", name="Settings").click()
-    expect(page.get_by_role("dialog")).to_be_visible()
-    found += serious_findings(page, "settings")
-    assert found == []
-
-
-def test_the_page_goes_on_at_another_node_when_its_own_one_dies(demo, open_page):
-    http, folder = demo
-    page = open_page(f"http://127.0.0.1:{http}/#/fleet?view=kept")
-    expect(page.get_by_text("24 vehicles")).to_be_visible()
-    os.kill(int((folder / "node-1/pid").read_text()), signal.SIGKILL)
-    page.wait_for_url(re.compile(f"http://127.0.0.1:({http + 1}|{http + 2})/#/fleet.view=kept"))
-    expect(page.get_by_text("24 vehicles")).to_be_visible()
-    page.get_by_role("link", name="Operations").click()
-    expect(page.get_by_text("Node 1 does not answer")).to_be_visible()

@@ -70,7 +70,7 @@ def tasks_with_vehicles(page, task):
         page.get_by_role("link", name="Yesterday").click()
         page.get_by_label("Time", exact=True).click(position={"x": 12, "y": 12})
         page.get_by_label("Time", exact=True).fill("14:00")
-        expect(page.locator(".answer")).to_contain_text(re.compile(r"At 2:00\sPM, .* in Quarry"))
+        expect(page.locator(".answer")).to_contain_text(re.compile(r"At 14:00, .* in Quarry"))
     with task("export the trips of a day"):
         page.get_by_role("option", name="tipper-1").click()
         page.get_by_role("link", name="Yesterday").click()
@@ -131,6 +131,8 @@ def tasks_with_alerts(page, task, node):
         until(lambda: node.get("/api/v1/alerts/acknowledged")["data"])
     with task("be told about a fence"):
         open_section(page, "Alerts")
+        if page.viewport_size == SCREENS["phone"]:
+            page.get_by_role("button", name="Filter").click()
         page.get_by_role("combobox", name="Fence").select_option("quarry")
         page.get_by_role("button", name="Notify me").click()
         expect(page.get_by_role("button", name="Notify me", pressed=True)).to_be_visible()

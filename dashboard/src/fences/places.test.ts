@@ -73,3 +73,19 @@ it.each([
   const t = translator('en');
   expect(nearTown({ lon, lat }, towns, t, formatter('en', 'metric', t))).toBe(words);
 });
+
+it('a site nearby says more than a town', () => {
+  const t = translator('en');
+  const words = (lat: number) =>
+    nearTown(
+      { lon: 25, lat },
+      [{ name: 'Hill', at: [25, 60.99] }],
+      t,
+      formatter('en', 'metric', t),
+      FENCES,
+    );
+  expect([60.994, 60.98].map(words)).toEqual([
+    '700 m south of Depot North',
+    '1.1 km south of Hill',
+  ]);
+});

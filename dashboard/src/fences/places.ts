@@ -1,11 +1,11 @@
 // The names of places: a position is named after the smallest fence around it, or else after
-// the nearest town.
+// a site nearby or the nearest town.
 
 import type { Geometry, Position } from 'geojson';
 
 import type { Fence, Trip } from '../api/types';
 import { type Box, bearingDeg, boxOfFence, distanceM } from '../geo/geo';
-import { type Town, nearestTown } from '../geo/towns';
+import { type Landmark, nearestOf } from '../geo/towns';
 import type { Format } from '../i18n/format';
 import type { Translate } from '../i18n/text';
 import { flattenFence } from '../map/antimeridian';
@@ -13,6 +13,9 @@ import { idOf, nameOf } from './draft';
 
 /** A fence with a longer diagonal is a district or a town, and no single site. */
 const SITE_MAX_M = 2000;
+/** A site or a town that is farther away says nothing about a place. */
+const SITE_REACH_M = 1000;
+const TOWN_REACH_M = 300_000;
 /** The middle of a town is not known more exactly. */
 const TOWN_STEP_M = 100;
 const SIDES = ['n', 'ne', 'e', 'se', 's', 'sw', 'w', 'nw'] as const;
@@ -90,15 +93,40 @@ export function placeName(place: Place, fences: Fence[]): string | null {
   return found ? nameOf(found.fence) : null;
 }
 
-/** Whether a fence of the size of a depot or a customer's yard names the place. */
-export function isAtSite(place: Place, fences: Fence[]): boolean {
-  const box = areasOf(fences).find((area) => isIn(area, place))?.box;
-  return box !== undefined && distanceM(box.slice(0, 2), box.slice(2)) <= SITE_MAX_M;
+/** Whether a fence has the size of a depot or of a customer's yard. */
+const isSite = ({ box }: Area) => distanceM(box.slice(0, 2), box.slice(2)) <= SITE_MAX_M;
+
+export const isAtSite = (place: Place, fences: Fence[]): boolean =>
+  areasOf(fences).some((area) => isIn(area, place) && isSite(area));
+
+/** The middles of the sites of each list of fences, from south to north. */
+const middles = new WeakMap<Fence[], Landmark[]>();
+
+function sitesOf(fences: Fence[]): Landmark[] {
+  let sites = middles.get(fences);
+  if (!sites) {
+    sites = areasOf(fences)
+      .filter(isSite)
+      .map(({ fence, box }): Landmark => ({
+        name: nameOf(fence),
+        at: [(box[0] + box[2]) / 2, (box[1] + box[3]) / 2],
+      }))
+      .sort((a, b) => a.at[1] - b.at[1]);
+    middles.set(fences, sites);
+  }
+  return sites;
 }
 
-/** Such as "3 km south-east of Austin"; null far from all towns. */
-export function nearTown({ lon, lat }: Place, towns: Town[], t: Translate, format: Format) {
-  const town = nearestTown(towns, [lon, lat]);
+/** Such as "3 km south-east of Austin" or "200 m north of Depot 3"; null far from everything. */
+export function nearTown(
+  { lon, lat }: Place,
+  towns: Landmark[],
+  t: Translate,
+  format: Format,
+  fences: Fence[] = [],
+) {
+  const site = nearestOf(sitesOf(fences), [lon, lat], SITE_REACH_M);
+  const town = site ?? nearestOf(towns, [lon, lat], TOWN_REACH_M);
   if (!town) return null;
   const steps = Math.max(1, Math.round(distanceM(town.at, [lon, lat]) / TOWN_STEP_M));
   const side = SIDES[Math.round(bearingDeg(town.at, [lon, lat]) / 45) % SIDES.length]!;

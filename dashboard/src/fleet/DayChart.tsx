@@ -9,8 +9,8 @@ import { useNow } from '../ui/clock';
 import { shareOf, speedsOf, ticksOf } from './chart';
 import { spanOfTrip, within } from './replay';
 
-/** A day has one column for each three minutes. */
-const COLUMNS = 480;
+/** A column is some pixels wide, so that a short trip can be seen. */
+const COLUMNS = 240;
 
 interface Props extends Span {
   trips: Trip[] | undefined;

@@ -94,6 +94,7 @@ function VehicleList({ snapshot, fence, group }: ListProps) {
         <div className="fleet-search">
           <SearchField
             label={t('fleet.search')}
+            hint={snapshot.groups.length ? t('fleet.search.short') : undefined}
             value={text}
             onChange={setText}
             onEnter={() => found.length === 1 && open(found[0]!)}

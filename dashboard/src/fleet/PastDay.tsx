@@ -24,6 +24,7 @@ import { useValue } from '../ui/observable';
 import { DaySums } from './DaySums';
 import { Timeline } from './Timeline';
 import { Trips } from './Trips';
+import { hoursAround } from './chart';
 import { type Named, readAlerts, readPlace, readTrips, usePast } from './past';
 import { lastUpTo, spanOfTrip } from './replay';
 import { readTrail, trailPoints } from './trail';
@@ -50,7 +51,9 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
   const date = tripMs === null ? dateOf(atMs, zone) : opened;
   const day = useMemo(() => spanOf(date, date, zone), [date, zone]);
   const { trips, trip, way, alerts, error } = useDay(vehicle, day, tripMs);
-  const range = trip ? spanOfTrip(trip, now) : day;
+  // The timeline includes a typed time. It must not change while its own slider moves.
+  const [typedMs, setTyped] = useState(atMs);
+  const range = trip ? spanOfTrip(trip, now) : busyHours(day, trips?.data, alerts, typedMs);
   const isMoving = trips?.data.some(
     ({ start, end }) => start.ts <= atMs && atMs < (end?.ts ?? now),
   );
@@ -60,11 +63,13 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
     if (one !== trip) setMoment({ atMs: one.start.ts, tripMs: one.start.ts });
     else setMoment({ atMs: Math.min(Math.max(atMs, day.sinceMs), day.untilMs), tripMs: null });
   };
-  const goTo = (other: string, clockTime: string) =>
-    setMoment({ atMs: momentOf(other, clockTime, zone), tripMs: null });
+  const goTo = (other: string, clockTime: string) => {
+    const ms = momentOf(other, clockTime, zone);
+    setTyped(ms);
+    setMoment({ atMs: ms, tripMs: null });
+  };
   useWay(way?.data, trips?.data, fix, `${date} ${trip?.start.ts}`);
   useMarker(fix, isMoving ? 'moving' : 'parked', vehicle.description?.icon);
-  const report = new URLSearchParams({ vehicle: vehicle.key, from: date, to: date });
   return (
     <>
       <DayAndTime date={date} clockTime={clockTimeOf(atMs, zone)} onChange={goTo} />
@@ -97,13 +102,17 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
           onChoose={choose}
         />
       </section>
-      <p className="links">
-        <a href={link('reports', null, report.toString())}>{t('earlier.report')}</a>
-        <a href={link('fleet', vehicle.key)}>{t('earlier.now')}</a>
-      </p>
+      <Links vehicleKey={vehicle.key} date={date} />
       <p className="quiet">{t('zone.note', { zone })}</p>
     </>
   );
+}
+
+/** The part of a day with its trips, its alerts and one more time. */
+function busyHours(day: Span, trips: Trip[] | undefined, alerts: Alert[], alsoMs: number): Span {
+  if (!trips?.length) return day;
+  const ends = trips.flatMap(({ start, end }) => [start.ts, end?.ts ?? day.untilMs]);
+  return hoursAround([alsoMs, ...ends, ...alerts.map(({ ts }) => ts)], day);
 }
 
 /** The shown moment. The address follows it, so that it can be reloaded and shared. */
@@ -232,6 +241,17 @@ function DayAndTime({ date, clockTime, onChange }: DayAndTimeProps) {
   );
 }
 
+function Links({ vehicleKey, date }: { vehicleKey: string; date: string }) {
+  const { t } = useWords();
+  const report = new URLSearchParams({ vehicle: vehicleKey, from: date, to: date });
+  return (
+    <p className="links">
+      <a href={link('reports', null, report.toString())}>{t('earlier.report')}</a>
+      <a href={link('fleet', vehicleKey)}>{t('earlier.now')}</a>
+    </p>
+  );
+}
+
 interface AnswerProps {
   /** Undefined until the node has answered. */
   fix: Fix | null | undefined;
@@ -244,7 +264,7 @@ function Answer({ fix, atMs, alerts, isFailed }: AnswerProps) {
   const { session } = useShared();
   const { t, format } = useWords();
   const fences = useValue(session.fences);
-  const nearTown = useNearTown();
+  const nearTown = useNearTown(fences);
   const waiting = isFailed ? '' : t('loading');
   // No live region: a replay changes the text ten times a second.
   return (

@@ -26,12 +26,16 @@ interface Props {
   onChoose?: (trip: Trip) => void;
 }
 
+/** The difference of two times as a clock without seconds shows them, unless that is none. */
+const shownMs = (fromMs: number, toMs: number) =>
+  toMs - (toMs % 60_000) - (fromMs - (fromMs % 60_000)) || toMs - fromMs;
+
 export function Trips({ vehicleKey, trips, none, dayMs, chosen, onChoose }: Props) {
   const { session } = useShared();
   const { t, format } = useWords();
   const fences = useValue(session.fences);
   const { addressOf } = useAddresses(unnamedEnds(trips?.data ?? [], fences));
-  const nearTown = useNearTown();
+  const nearTown = useNearTown(fences);
   if (!trips) return null;
   const wordsOf = (place: Place) => addressOf(place) ?? nearTown(place);
   const stop = (place: Place, seconds: number | null) => (
@@ -49,7 +53,9 @@ export function Trips({ vehicleKey, trips, none, dayMs, chosen, onChoose }: Prop
   const words = (trip: Trip) => (
     <>
       <b>{timesInWords(trip, t, format, dayMs)}</b>
-      {trip.end && <span className="quiet">{format.duration(trip.end.ts - trip.start.ts)}</span>}
+      {trip.end && (
+        <span className="quiet">{format.duration(shownMs(trip.start.ts, trip.end.ts))}</span>
+      )}
       <b className="distance">{format.distance(trip.distance_m)}</b>
       {trip.carried && <small>{t('trip.carried')}</small>}
       {trip.estimated && <small>{t('trip.estimated')}</small>}

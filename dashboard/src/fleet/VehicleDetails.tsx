@@ -113,7 +113,7 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
   const { t, format, zone } = useWords();
   const now = useNow();
   const fences = useValue(session.fences);
-  const nearTown = useNearTown();
+  const nearTown = useNearTown(fences);
   return (
     <>
       {sentences(vehicle, fences, t, format, now).map((text, at) => (

@@ -26,7 +26,7 @@ export const VehicleRow = memo(function VehicleRow(props: Props) {
   const { t, format } = useWords();
   const now = useNow();
   const fences = useValue(useShared().session.fences);
-  const nearTown = useNearTown();
+  const nearTown = useNearTown(fences);
   const state = vehicle ? shortly(vehicle, t, format, now) : t('about.silent');
   const place =
     vehicle && (fenceNames(vehicle, fences).slice(0, 2).join(' · ') || nearTown(vehicle.fix));

@@ -5,6 +5,7 @@ import { distanceM } from '../geo/geo';
 import { type Span, offsetMs } from '../i18n/calendar';
 
 const MINUTE_MS = 60_000;
+const HOUR_MS = 60 * MINUTE_MS;
 const TICK_MINUTES = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720];
 const TICKS_MAX = 13;
 /** After a longer silence, nothing is known about the speed in between. */
@@ -13,6 +14,15 @@ const SILENCE_MAX_MS = 10 * MINUTE_MS;
 /** The place of a time along a range, as a length of CSS. */
 export const shareOf = (ms: number, { sinceMs, untilMs }: Span): string =>
   `${(100 * (ms - sinceMs)) / Math.max(1, untilMs - sinceMs)}%`;
+
+/** The whole hours of a day that contain some times, with one more on each side. */
+export function hoursAround(timesMs: number[], { sinceMs, untilMs }: Span): Span {
+  const hourOf = (ms: number) => sinceMs + Math.floor((ms - sinceMs) / HOUR_MS) * HOUR_MS;
+  return {
+    sinceMs: Math.max(sinceMs, hourOf(Math.min(...timesMs)) - HOUR_MS),
+    untilMs: Math.min(untilMs, hourOf(Math.max(...timesMs)) + 2 * HOUR_MS),
+  };
+}
 
 /** The round times of a zone's clocks within a range. */
 export function ticksOf({ sinceMs, untilMs }: Span, zone: string): number[] {

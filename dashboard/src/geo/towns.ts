@@ -2,8 +2,6 @@
 
 import { type Point, distanceM } from './geo';
 
-/** A town that is farther away says nothing about a place. */
-const REACH_M = 300_000;
 /** A degree of latitude is no shorter than this. */
 const DEGREE_M = 111_000;
 
@@ -15,9 +13,12 @@ export interface Places {
   population: number[];
 }
 
-export interface Town {
+export interface Landmark {
   name: string;
   at: Point;
+}
+
+export interface Town extends Landmark {
   population: number;
 }
 
@@ -45,24 +46,27 @@ export function loadTowns(): Promise<Town[]> {
   return loading;
 }
 
-/** A report asks for thousands of places, so only towns of a similar latitude are measured. */
-export function nearestTown(towns: Town[], place: Point): Town | null {
-  let [first, end] = [0, towns.length];
+/**
+ * The nearest of `all`, which are sorted from south to north. A report asks for thousands of
+ * places, so only landmarks of a similar latitude are measured.
+ */
+export function nearestOf(all: Landmark[], place: Point, reachM: number): Landmark | null {
+  let [first, end] = [0, all.length];
   while (first < end) {
     const middle = (first + end) >> 1;
-    if (towns[middle]!.at[1] < place[1]) first = middle + 1;
+    if (all[middle]!.at[1] < place[1]) first = middle + 1;
     else end = middle;
   }
-  let nearest: Town | null = null;
-  let nearestM = REACH_M;
-  const mayBeNearer = (town: Town | undefined): town is Town =>
-    town !== undefined && Math.abs(town.at[1] - place[1]) * DEGREE_M < nearestM;
+  let nearest: Landmark | null = null;
+  let nearestM = reachM;
+  const mayBeNearer = (one: Landmark | undefined): one is Landmark =>
+    one !== undefined && Math.abs(one.at[1] - place[1]) * DEGREE_M < nearestM;
   for (let step = 0; ; step += 1) {
-    const candidates = [towns[first + step], towns[first - step - 1]].filter(mayBeNearer);
+    const candidates = [all[first + step], all[first - step - 1]].filter(mayBeNearer);
     if (!candidates.length) return nearest;
-    for (const town of candidates) {
-      const metres = distanceM(town.at, place);
-      if (metres < nearestM) [nearest, nearestM] = [town, metres];
+    for (const one of candidates) {
+      const metres = distanceM(one.at, place);
+      if (metres < nearestM) [nearest, nearestM] = [one, metres];
     }
   }
 }

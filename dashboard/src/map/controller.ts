@@ -346,7 +346,9 @@ export class MapController {
     const duration = motionMs(600);
     // The map may have been hidden until now.
     this.map.resize();
-    const padding = Math.min(PADDING_PX, this.map.getContainer().clientHeight / 8);
+    const side = Math.min(PADDING_PX, this.map.getContainer().clientHeight / 8);
+    // Banners cover the upper edge.
+    const padding = { top: 2 * side, right: side, bottom: side, left: side };
     this.map.fitBounds(box, { padding, maxZoom: FIT_ZOOM_MAX, duration });
   }
 

@@ -13,6 +13,8 @@ const LARGE_PX = 36;
 const HEADING_PX = 54;
 /** Sharp on screens with two device pixels for each CSS pixel. */
 const DENSITY = 2;
+/** The map of a phone has little room, so its markers are smaller by this factor. */
+const PHONE_SCALE = 0.8;
 
 type Pen = CanvasRenderingContext2D;
 
@@ -57,8 +59,9 @@ function put(map: Map, name: string, sizePx: number, draw: (pen: Pen) => void): 
   pen.lineJoin = pen.lineCap = 'round';
   draw(pen);
   const image = pen.getImageData(0, 0, canvas.width, canvas.height);
+  const scale = matchMedia('(max-width: 760px)').matches ? PHONE_SCALE : 1;
   if (map.hasImage(name)) map.updateImage(name, image);
-  else map.addImage(name, image, { pixelRatio: DENSITY });
+  else map.addImage(name, image, { pixelRatio: DENSITY / scale });
 }
 
 /** Adds the pictures to the map, or replaces them. `markers` chooses among their names. */

@@ -133,6 +133,7 @@ export function ringedLayers(source: string, palette: Palette): LayerSpecificati
       type: 'symbol',
       source,
       layout: {
+        'symbol-sort-key': ['case', isCritical, 1, 0],
         'icon-image': '{icon}',
         'icon-allow-overlap': true,
         'text-field': name,

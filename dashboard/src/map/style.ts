@@ -67,7 +67,7 @@ export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
       land: geojson({ tolerance: 0.2, maxzoom: 12 }),
       borders: geojson({ tolerance: 0.2, maxzoom: 12 }),
       places: geojson({ maxzoom: 12 }),
-      areas: geojson({ promoteId: 'id' }),
+      areas: geojson({ tolerance: 0.1, promoteId: 'id' }),
       corridors: geojson({ promoteId: 'id' }),
       fenceNames: geojson(),
       trail: geojson(),
@@ -82,6 +82,7 @@ export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
       ...baseLayers(palette, theme, Boolean(tiles)),
       ...fenceLayers(palette),
       ...trailLayers(palette),
+      fenceNames(palette),
       ...clusterLayers(palette),
       ...fleetLayers(palette),
       ...ringedLayers('single', palette),
@@ -159,10 +160,16 @@ function placeNames(palette: Palette): LayerSpecification {
   };
 }
 
+const isPlace: ExpressionSpecification = ['get', 'isPlace'];
+const fenceColor = ({ place, fence }: Palette): ExpressionSpecification => [
+  'case',
+  isPlace,
+  place,
+  fence,
+];
+
 function fenceLayers(palette: Palette): LayerSpecification[] {
-  const isPlace: ExpressionSpecification = ['get', 'isPlace'];
-  const own: ExpressionSpecification = ['case', isPlace, palette.place, palette.fence];
-  const color = chosenOr(palette.chosen, own);
+  const color = chosenOr(palette.chosen, fenceColor(palette));
   return [
     {
       id: 'areas',
@@ -194,25 +201,28 @@ function fenceLayers(palette: Palette): LayerSpecification[] {
         'line-opacity': 0.85,
       },
     },
-    {
-      id: 'fence-names',
-      type: 'symbol',
-      source: 'fenceNames',
-      minzoom: 10,
-      layout: {
-        'text-field': ['get', 'name'],
-        'text-font': FONT,
-        'text-size': 11,
-        'text-variable-anchor': ['center', 'bottom', 'top'],
-        'text-radial-offset': 2.4,
-      },
-      paint: {
-        'text-color': own,
-        'text-halo-color': palette.halo,
-        'text-halo-width': 1.6,
-      },
-    },
   ];
+}
+
+function fenceNames(palette: Palette): LayerSpecification {
+  return {
+    id: 'fence-names',
+    type: 'symbol',
+    source: 'fenceNames',
+    minzoom: 10,
+    layout: {
+      'text-field': ['get', 'name'],
+      'text-font': FONT,
+      'text-size': 11,
+      'text-variable-anchor': ['center', 'bottom', 'top'],
+      'text-radial-offset': 2.4,
+    },
+    paint: {
+      'text-color': fenceColor(palette),
+      'text-halo-color': palette.halo,
+      'text-halo-width': 1.6,
+    },
+  };
 }
 
 function trailLayers(palette: Palette): LayerSpecification[] {

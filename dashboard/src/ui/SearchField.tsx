@@ -4,18 +4,20 @@ import { Icon } from './Icon';
 
 interface Props {
   label: string;
+  /** Stands in a field that is too narrow for the label. */
+  hint?: string;
   value: string;
   onChange: (value: string) => void;
   onEnter?: () => void;
 }
 
-export function SearchField({ label, value, onChange, onEnter }: Props) {
+export function SearchField({ label, hint = label, value, onChange, onEnter }: Props) {
   return (
     <label className="search">
       <Icon name="search" size={18} />
       <input
         type="search"
-        placeholder={label}
+        placeholder={hint}
         aria-label={label}
         value={value}
         onChange={({ target }) => onChange(target.value)}

@@ -109,6 +109,7 @@ export const en = {
   'fleet.more': 'There are more vehicles. Search for them with “meridian device list”.',
   'vehicle.showTrail': 'Whole trail',
   'vehicle.explain.details': 'Show the technical details',
+  'fleet.search.short': 'Search',
 };
 
 export const de: typeof en = {
@@ -222,6 +223,7 @@ export const de: typeof en = {
   'fleet.more': 'Es gibt weitere Fahrzeuge. Suchen Sie sie mit „meridian device list“.',
   'vehicle.showTrail': 'Ganze Spur',
   'vehicle.explain.details': 'Technische Details zeigen (auf Englisch)',
+  'fleet.search.short': 'Suchen',
 };
 
 export const es: typeof en = {
@@ -334,6 +336,7 @@ export const es: typeof en = {
   'fleet.more': 'Hay más vehículos. Se pueden buscar con «meridian device list».',
   'vehicle.showTrail': 'Todo el recorrido',
   'vehicle.explain.details': 'Mostrar los detalles técnicos (en inglés)',
+  'fleet.search.short': 'Buscar',
 };
 
 export const fr: typeof en = {
@@ -448,4 +451,5 @@ export const fr: typeof en = {
   'fleet.more': 'Il y a d’autres véhicules. Cherchez-les avec «\u00a0meridian device list\u00a0».',
   'vehicle.showTrail': 'Tout le tracé',
   'vehicle.explain.details': 'Afficher les détails techniques (en anglais)',
+  'fleet.search.short': 'Chercher',
 };
