@@ -226,7 +226,7 @@ def test_an_admin_finds_out_why_a_client_is_refused(cluster: Cluster, page: Page
         inspect(page, "clients")
         page.get_by_label("Client id or user").fill("van-7")
         expect(page.locator("tbody tr")).to_have_text(
-            [re.compile(r"van-7Connected to node 1van127.0.0.1:\d+MQTT 5.0 \(tcp\).*\d:\d\d")])
+            [re.compile(r"van-7Connected to node\s1van127.0.0.1:\d+MQTT 5.0 \(tcp\).*\d:\d\d")])
         page.get_by_role("link", name="van-7", exact=True).click()
         expect(page.get_by_role("rowheader", name="cmd/hel/van-7/#")).to_be_visible()
         expect(page.get_by_role("group", name="Last refusals")).to_contain_text("has no user")
