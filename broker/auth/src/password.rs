@@ -41,6 +41,24 @@ const PBKDF2_ROUNDS_MAX: u64 = 1_000_000;
 const UNKNOWN: &str = "the hash has no known format; create one with `meridian user add`";
 const DAMAGED: &str = "the hash is incomplete or damaged";
 
+/// The length that the password of a user with a role should have.
+pub const ROLE_CHARS_MIN: usize = 8;
+
+/// Whether a password is too short for a user with a role.
+#[must_use]
+pub fn is_short(password: &str) -> bool {
+    password.chars().count() < ROLE_CHARS_MIN
+}
+
+/// The warning for a user with a role whose new password [`is_short`].
+#[must_use]
+pub fn short_warning(user: &str) -> String {
+    format!(
+        "user {user} has a role, and a password that is easy to guess: set one with at least \
+         {ROLE_CHARS_MIN} characters"
+    )
+}
+
 /// Hashes `password` with argon2id and a new salt. Blocks for some hundredths of a second.
 ///
 /// # Errors

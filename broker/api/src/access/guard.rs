@@ -144,11 +144,13 @@ fn missing(role: Role, caller: &Caller) -> HttpProblem {
     ))
 }
 
-/// Whether a request only asks what a change of fences or accounts would do.
+/// Whether a request only asks what a change of fences, accounts or vehicles would do.
 fn is_trial(path: &str, uri: &Uri) -> bool {
     let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-    matches!(path, "/api/v1/fences" | "/api/v1/accounts")
-        && parameters.any(|(name, value)| name == "dry_run" && value != "false")
+    matches!(
+        path,
+        "/api/v1/fences" | "/api/v1/accounts" | "/api/v1/users" | "/api/v1/vehicles"
+    ) && parameters.any(|(name, value)| name == "dry_run" && value != "false")
 }
 
 /// The object of a change: the names in the path, and the parameters that say more about it.

@@ -82,7 +82,8 @@ pub(crate) struct ImportedAccounts {
 }
 
 /// A valid import.
-struct CheckedImport {
+#[derive(Default)]
+pub(super) struct CheckedImport {
     tenant: Option<String>,
     users: BTreeMap<String, WantedUser>,
     keeps_existing: bool,
@@ -92,6 +93,14 @@ struct CheckedImport {
 }
 
 impl CheckedImport {
+    pub(super) fn of_users(users: BTreeMap<String, WantedUser>, tenant: Option<&str>) -> Self {
+        CheckedImport {
+            tenant: tenant.map(str::to_owned),
+            users,
+            ..CheckedImport::default()
+        }
+    }
+
     fn read(body: &[u8], access: &AccountAccess) -> Result<Self, HttpProblem> {
         let given: AccountImport = request::object(body)?;
         let set = given.rule_set.as_deref().unwrap_or(DEFAULT_SET);
@@ -155,12 +164,19 @@ impl CheckedImport {
             let detail = format!("user {name} belongs to the tenant {owner}: leave the user out");
             return Err(HttpProblem::conflict(detail).at("/users"));
         }
-        let mut user = wanted.after(former).expect("an imported user has a hash");
+        let mut user = wanted.after(former).ok_or_else(|| {
+            HttpProblem::conflict(format!(
+                "user {name} was removed meanwhile: give it a password"
+            ))
+        })?;
         settle_tenant(access, (name, wanted), &mut user, (named, "/users"))?;
         Ok(user)
     }
 
-    fn plan(&self, access: &AccountAccess) -> Result<(AccountPlan, ImportedAccounts), HttpProblem> {
+    pub(super) fn plan(
+        &self,
+        access: &AccountAccess,
+    ) -> Result<(AccountPlan, ImportedAccounts), HttpProblem> {
         let broker = &access.api.node.broker;
         let (auth, rules) = (&broker.auth, broker.access.cluster());
         access.owner(self.tenant.as_deref(), "/tenant")?;
@@ -211,6 +227,21 @@ impl CheckedImport {
     }
 }
 
+impl ImportedAccounts {
+    pub(super) fn audited(&self) -> AuditedObject {
+        let ImportedAccounts { users, rules, .. } = self;
+        let mut object = format!(
+            "users: {} added, {} changed; rules: {} added, {} changed, {} removed",
+            users.added, users.changed, rules.added, rules.changed, rules.removed
+        );
+        if !self.roles.is_empty() {
+            let (count, roles) = (self.roles.len(), self.roles.join(" "));
+            object.push_str(&format!("; roles ({count}): {roles}"));
+        }
+        AuditedObject(object)
+    }
+}
+
 impl ImportedRecords {
     /// Counts a record; `is_same` is `None` for a new one. Returns whether it must be written.
     fn count(&mut self, is_same: Option<bool>) -> bool {
@@ -254,14 +285,5 @@ pub(crate) async fn import(
         Ok((plan, result))
     });
     let result = result.await?;
-    let ImportedAccounts { users, rules, .. } = &result;
-    let mut object = format!(
-        "users: {} added, {} changed; rules: {} added, {} changed, {} removed",
-        users.added, users.changed, rules.added, rules.changed, rules.removed
-    );
-    if !result.roles.is_empty() {
-        let (count, roles) = (result.roles.len(), result.roles.join(" "));
-        object.push_str(&format!("; roles ({count}): {roles}"));
-    }
-    Ok((Extension(AuditedObject(object)), Json(result)))
+    Ok((Extension(result.audited()), Json(result)))
 }

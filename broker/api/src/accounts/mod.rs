@@ -1,6 +1,6 @@
 //! The routes of the users, the access rules and the tokens of the cluster.
 //!
-//! `request ─► users, rules, tokens, import ─► plan ─► store ─► meta group ─► all nodes`.
+//! `request ─► users, rules, tokens, imports ─► plan ─► store ─► meta group ─► all nodes`.
 
 pub(crate) mod access;
 mod fields;
@@ -10,4 +10,5 @@ pub(crate) mod plan;
 pub(crate) mod rules;
 pub(crate) mod store;
 pub(crate) mod tokens;
+pub(crate) mod user_file;
 pub(crate) mod users;

@@ -26,7 +26,7 @@ use crate::http::request::{self, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 
 /// Longest password, bytes.
-const PASSWORD_BYTES_MAX: usize = 1024;
+pub(super) const PASSWORD_BYTES_MAX: usize = 1024;
 /// Passwords that are hashed at a time. Each takes 19 MiB.
 static HASH_TURNS: Semaphore = Semaphore::const_new(2);
 
@@ -50,6 +50,10 @@ pub(crate) struct UserAnswer {
     imported_hash: bool,
     /// `auth.users_file` of this node has a user of this name, which counts instead of this one.
     in_file: bool,
+    /// Only after a change: says that the new password is too short for a user with a role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    warnings: Option<Vec<String>>,
 }
 
 type UserPage = Paged<UserAnswer>;
@@ -191,7 +195,7 @@ pub(super) fn read_hash(hash: &str, at: &str) -> Result<Arc<str>, HttpProblem> {
     Ok(hash.into())
 }
 
-async fn hash_of(password: String) -> Result<Arc<str>, HttpProblem> {
+pub(super) async fn hash_of(password: String) -> Result<Arc<str>, HttpProblem> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
         let detail = format!("must have 1 to {PASSWORD_BYTES_MAX} bytes");
         return Err(HttpProblem::invalid("/password", detail));
@@ -219,6 +223,7 @@ fn shown(node: &Node, name: &str, user: &ClusterUser) -> UserAnswer {
         regions: grant.map(|grant| grant.regions).unwrap_or_default(),
         imported_hash: password::is_foreign(&user.hash),
         in_file: node.broker.auth.is_in_file(name),
+        warnings: None,
     }
 }
 
@@ -304,6 +309,7 @@ pub(crate) async fn put(
     let given: UserChange = request::object(&read_body(body, BODY_MAX).await?)?;
     fields::check_name(&name, "name")?;
     let grant = read_grant(&name, (given.role.as_deref(), given.regions.as_deref()), "")?;
+    let is_short = given.password.as_deref().is_some_and(password::is_short);
     let hash = match (given.password, given.password_hash) {
         (Some(_), Some(_)) => {
             let detail = "must not be given together with password";
@@ -333,7 +339,10 @@ pub(crate) async fn put(
         })?;
         let named = (given.tenant.as_deref(), "");
         settle_tenant(access, (&name, &wanted), &mut user, named)?;
-        let (answer, mut plan) = (shown(node, &name, &user), AccountPlan::default());
+        let (mut answer, mut plan) = (shown(node, &name, &user), AccountPlan::default());
+        if is_short && user.grant.is_some() {
+            answer.warnings = Some(vec![password::short_warning(&name)]);
+        }
         if former.as_ref() != Some(&user) {
             plan.users.push((name, Some(user)));
         }

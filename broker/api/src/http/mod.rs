@@ -6,3 +6,4 @@ pub(crate) mod condition;
 pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod shared_parameters;
+pub(crate) mod table_file;

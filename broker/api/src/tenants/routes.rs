@@ -9,6 +9,7 @@ use axum::{Extension, Json};
 use meridian_auth::{Tenant, TenantLimits};
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_queries::device_in_region::device_in;
+use meridian_queries::fences::VisibleFences;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -45,7 +46,7 @@ type TenantPage = Paged<TenantAnswer>;
 pub(crate) struct SavedTenant {
     #[serde(flatten)]
     tenant: TenantAnswer,
-    /// Settings of the node that weaken the separation of tenants.
+    /// Settings and fences that weaken the separation of tenants.
     warnings: Vec<String>,
 }
 
@@ -137,8 +138,23 @@ pub(crate) async fn put(
     }
     let tenant = shown(&save(false).await?);
     let is_open = access.api.node.broker.auth.allows_anonymous();
-    let warnings = Vec::from_iter(is_open.then(|| ANONYMOUS_WARNING.to_owned()));
+    let mut warnings = Vec::from_iter(is_open.then(|| ANONYMOUS_WARNING.to_owned()));
+    warnings.extend(shared_fences_warning(&access));
     Ok((Extension(object), Json(SavedTenant { tenant, warnings })))
+}
+
+fn shared_fences_warning(access: &AccountAccess) -> Option<String> {
+    let fences = VisibleFences::read(&access.api.node, access.scope());
+    let mut shared = fences
+        .iter()
+        .filter(|(_, fence)| fence.regions().is_empty());
+    let (_, first) = shared.next()?;
+    Some(format!(
+        "each tenant sees the provider's fences that have no regions ({} in all, such as {}): set \
+         `regions` in those that tenants must not see",
+        1 + shared.count(),
+        first.id()
+    ))
 }
 
 /// Changes a tenant, or with `is_trial` only checks the change.

@@ -1,23 +1,28 @@
-//! Adds or changes the vehicles of a CSV file: all of them, or none.
+//! Adds or changes the vehicles of a file: all of them, or none.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_node::catch_up::catch_up;
 use meridian_node::node::Node;
+use meridian_queries::device_states::DeviceStates;
+use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::log;
 use meridian_shard::vehicles::{self, Vehicle};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::VehicleError;
-use super::csv_file::{self, LineMistake, VehicleFile};
+use super::doubts::{KnownFleet, ids_to_look_up};
 use super::fields::{VehicleFault, VehicleField};
+use super::file_rows::{VEHICLE_FILE, VehicleFile};
 use super::implied_region::ImpliedRegions;
+use super::read::{self, VehicleSearch};
 use super::seen::SeenVehicles;
 use super::store::{self, VEHICLES_MAX};
+use crate::spreadsheet::{FileChoices, FilePreview, Spreadsheet};
 
 /// The result of an import.
 #[derive(Debug, Default, Serialize, ToSchema)]
@@ -27,79 +32,154 @@ pub struct ImportedVehicles {
     unchanged: usize,
     /// Titles of the columns that are no field of a vehicle.
     ignored_columns: Vec<String>,
+    /// With `dry_run`: the devices of the file that have sent a position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    known_devices: Option<usize>,
+    /// With `dry_run`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    preview: Option<FilePreview>,
 }
 
-/// Imports a file. `scope` must cover each of its vehicles before and after.
+/// Imports a file, or with `is_trial` returns its preview. `scope` must cover each of its vehicles
+/// before and after.
 pub async fn import_file(
     node: &Arc<Node>,
     scope: &Scope,
     bytes: impl AsRef<[u8]> + Send + 'static,
+    choices: FileChoices,
+    is_trial: bool,
 ) -> Result<ImportedVehicles, VehicleError> {
     catch_up(node).await?;
-    let read = {
-        let (node, scope) = (Arc::clone(node), scope.clone());
-        move || {
-            let file = csv_file::read(bytes.as_ref(), VEHICLES_MAX + 1);
-            let is_whole = file.rows.len() <= VEHICLES_MAX;
-            is_whole.then(|| (possible_keys(&node, &scope, &file), file))
+    let sheet = Spreadsheet::read(bytes, &VEHICLE_FILE, choices.clone()).await;
+    let file = with_regions(node, scope, sheet.ok_or(VehicleError::FileTooLong)?).await?;
+    let rule = node.cluster.agreed.device_keys();
+    let listed = runtime::blocking(move || {
+        let mut keys = Vec::new();
+        for row in &file.rows {
+            let region = row.values.region.as_deref().unwrap_or_default();
+            keys.extend(
+                ids_to_look_up(row)
+                    .iter()
+                    .map(|id| rule.key(region, id).into_owned()),
+            );
+            keys.extend(is_trial.then(|| row.key(&rule)));
         }
-    };
-    let (keys, file) = runtime::blocking(read)
-        .await
-        .ok_or(VehicleError::FileTooLong)?;
+        (keys, file)
+    });
+    let (keys, mut file) = listed.await;
+    let fleet = known_fleet(node, scope, &keys).await?;
+    let settled = runtime::blocking(move || {
+        fleet.settle(&mut file, &choices);
+        let keys = Vec::from_iter(file.rows.iter().map(|row| row.key(&fleet.keys)));
+        let reporting = keys.iter().filter(|key| fleet.reporting.contains(*key));
+        (reporting.count(), keys, file)
+    });
+    let (known_devices, keys, file) = settled.await;
     let seen = SeenVehicles::read(node, scope, keys).await?;
-    let planned = {
-        let (node, scope) = (Arc::clone(node), scope.clone());
-        runtime::blocking(move || plan(&node, &scope, &seen, file))
-    };
-    let (changes, result) = planned.await.map_err(VehicleError::Mistakes)?;
+    let planner = Arc::clone(node);
+    let (changes, mut result, preview) =
+        runtime::blocking(move || plan(&planner, &seen, file)).await;
+    if is_trial {
+        (result.known_devices, result.preview) = (Some(known_devices), Some(preview.finished()));
+        return Ok(result);
+    }
+    if !preview.mistakes.is_empty() {
+        return Err(VehicleError::Mistakes(preview.mistakes));
+    }
     if !changes.is_empty() {
         store::change(node, scope, changes).await?;
     }
     Ok(result)
 }
 
-/// The keys that the devices of a file can have.
-fn possible_keys(node: &Node, scope: &Scope, file: &VehicleFile) -> Vec<String> {
-    let (rule, mut keys) = (node.cluster.agreed.device_keys(), Vec::new());
-    let implied = ImpliedRegions::new(node, scope);
-    for row in &file.rows {
-        let region = row.values.region.as_deref();
-        keys.push((rule.key(region.unwrap_or_default(), &row.device)).into_owned());
-        if region.is_none() {
-            keys.extend(implied.keys_of(&row.device));
+/// The vehicles of a sheet. A row without a region gets the implied one.
+async fn with_regions(
+    node: &Arc<Node>,
+    scope: &Scope,
+    sheet: Spreadsheet,
+) -> Result<VehicleFile, QueryFailure> {
+    let read = {
+        let (node, scope) = (Arc::clone(node), scope.clone());
+        runtime::blocking(move || {
+            let (file, implied) = (VehicleFile::of(sheet), ImpliedRegions::new(&node, &scope));
+            let open = file.rows.iter().filter(|row| row.values.region.is_none());
+            (
+                Vec::from_iter(open.flat_map(|row| implied.keys_of(&row.device))),
+                file,
+            )
+        })
+    };
+    let (keys, mut file) = read.await;
+    let seen = SeenVehicles::read(node, scope, keys).await?;
+    let (node, scope) = (Arc::clone(node), scope.clone());
+    let completed = runtime::blocking(move || {
+        let implied = ImpliedRegions::new(&node, &scope);
+        for row in file
+            .rows
+            .iter_mut()
+            .filter(|row| row.values.region.is_none())
+        {
+            row.values.region = implied.of(&row.device, &seen);
         }
-    }
-    keys
+        file
+    });
+    Ok(completed.await)
 }
 
-/// The changes that a file makes, or all its mistakes. `seen` has its [`possible_keys`].
-fn plan(
+/// All vehicles of the scope, and its devices among `keys`.
+async fn known_fleet(
     node: &Node,
     scope: &Scope,
+    keys: &[String],
+) -> Result<KnownFleet, QueryFailure> {
+    let mut reporting = HashSet::new();
+    for keys in keys.chunks(ANSWER_DEVICES_MAX) {
+        let states = DeviceStates::read(node, scope, keys).await?;
+        reporting.extend(
+            keys.iter()
+                .filter(|key| states.view(key).is_some())
+                .cloned(),
+        );
+    }
+    let all = VehicleSearch {
+        text: String::new(),
+        group: None,
+        after: String::new(),
+        count: VEHICLES_MAX,
+    };
+    Ok(KnownFleet {
+        vehicles: read::list(node, scope, all).await?,
+        keys: node.cluster.agreed.device_keys(),
+        reporting,
+    })
+}
+
+/// The changes that a file makes if its preview has no mistakes. `seen` has the keys of its rows.
+fn plan(
+    node: &Node,
     seen: &SeenVehicles,
     file: VehicleFile,
-) -> Result<(Vec<log::VehicleChange>, ImportedVehicles), Vec<LineMistake>> {
+) -> (Vec<log::VehicleChange>, ImportedVehicles, FilePreview) {
     let (known, keys) = (store::all(node), node.cluster.agreed.device_keys());
-    let (mut mistakes, mut changes) = (file.mistakes, Vec::new());
+    let (mut preview, mut changes) = (file.preview, Vec::new());
     let mut result = ImportedVehicles {
-        ignored_columns: file.ignored,
+        ignored_columns: preview.ignored(),
         ..ImportedVehicles::default()
     };
     let mut lines: HashMap<String, usize> = HashMap::new();
-    let implied = ImpliedRegions::new(node, scope);
     for mut row in file.rows {
-        row.values.region = row.values.region.or_else(|| implied.of(&row.device, seen));
         let (line, device) = (row.line, &row.device);
-        let mut refuse = |field, value: &str, fault| {
-            mistakes.push(LineMistake::new(line, Some(field), value, fault));
+        let mut refuse = |field: VehicleField, value: &str, fault: VehicleFault| {
+            preview.refuse(line, Some((field.as_str(), value)), fault);
         };
         let region = row.values.region.as_deref().unwrap_or_default();
         if keys.by_region && region.is_empty() {
             refuse(VehicleField::Region, "", VehicleFault::Empty);
             continue;
         }
-        let key = keys.key(region, device).into_owned();
+        let key = row.key(&keys);
         let first_line = *lines.entry(key.clone()).or_insert(line);
         let former = known.get(&key).map(|vehicle| &**vehicle);
         let mut vehicle = former.cloned().unwrap_or_default();
@@ -131,8 +211,5 @@ fn plan(
             changes.push(vehicles::change(key, Some(&vehicle)));
         }
     }
-    match mistakes.is_empty() {
-        true => Ok((changes, result)),
-        false => Err(mistakes),
-    }
+    (changes, result, preview)
 }

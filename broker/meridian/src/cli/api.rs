@@ -163,13 +163,23 @@ impl ApiArgs {
 
     /// The same for JSON text.
     pub(super) fn send_text(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
+        self.send_bytes(method, path, body.as_bytes())
+    }
+
+    /// The same for the content of a file.
+    pub(super) fn send_bytes(
+        &self,
+        method: &str,
+        path: &str,
+        body: &[u8],
+    ) -> Result<Value, String> {
         let text = self.call(method, path, Some(body))?;
         serde_json::from_str(&text)
             .map_err(|error| format!("{}{path}: the answer is not valid JSON: {error}", self.api))
     }
 
     pub(super) fn send(&self, method: &str, path: &str, body: Option<&str>) -> CommandResult {
-        self.call(method, path, body).map(|_| ())
+        self.call(method, path, body.map(str::as_bytes)).map(|_| ())
     }
 
     /// Sends a request without a body, and returns the body of the answer while it arrives.
@@ -181,7 +191,7 @@ impl ApiArgs {
         Err(described(&text_of(&url, response)?))
     }
 
-    fn call(&self, method: &str, path: &str, body: Option<&str>) -> Result<String, String> {
+    fn call(&self, method: &str, path: &str, body: Option<&[u8]>) -> Result<String, String> {
         let (url, response) = self.respond(method, path, body, REQUEST_TIMEOUT)?;
         let is_success = response.status().is_success();
         let text = text_of(&url, response)?;
@@ -197,7 +207,7 @@ impl ApiArgs {
         &self,
         method: &str,
         path: &str,
-        body: Option<&str>,
+        body: Option<&[u8]>,
         timeout: Duration,
     ) -> Result<(String, Response<Body>), String> {
         let mut config = ureq::Agent::config_builder()
@@ -214,7 +224,7 @@ impl ApiArgs {
         }
         let request = request
             .header("Content-Type", "application/json")
-            .body(body.unwrap_or("").to_owned());
+            .body(body.unwrap_or_default().to_owned());
         let request = request.map_err(|error| format!("{url}: {error}"))?;
         let response = agent.run(request).map_err(|error| {
             format!("{url}: {error}; is a node running there? (meridian serve, or --api URL)")

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use meridian_auth::{Grant, UserRecord};
+use clap::Args;
+use meridian_auth::{Grant, UserRecord, password};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -19,6 +20,8 @@ struct ShownUser {
     #[serde(flatten)]
     grant: Option<Grant>,
     in_file: bool,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -32,6 +35,9 @@ pub(super) struct StoredAccounts {
     pub(super) users: StoredCounts,
     pub(super) rules: StoredCounts,
     pub(super) users_in_file: u64,
+    /// Only in the answer to a table.
+    #[serde(default)]
+    short_passwords: Vec<String>,
 }
 
 /// The effect of an import on the records of one kind.
@@ -43,6 +49,23 @@ pub(super) struct StoredCounts {
     /// An import of vehicles removes none, and lacks this member.
     #[serde(default)]
     pub(super) removed: u64,
+}
+
+/// The options that settle the doubts about a CSV or XLSX file.
+#[derive(Debug, Args)]
+pub(super) struct TableLayout {
+    /// Encoding of a CSV file, such as windows-1250
+    #[arg(long)]
+    encoding: Option<String>,
+    /// Name of the sheet in an XLSX file
+    #[arg(long)]
+    sheet: Option<String>,
+    /// Line with the titles of the columns; 0 if there is none
+    #[arg(long, value_name = "LINE")]
+    header: Option<String>,
+    /// Meaning of each column from the left, such as user,-,password,role
+    #[arg(long, allow_hyphen_values = true)]
+    columns: Option<String>,
 }
 
 fn path(name: &str) -> String {
@@ -99,6 +122,9 @@ pub(super) fn put(
         true => print_stdout!("{answer}"),
         false => print_stdout!("user {} was saved in the cluster", display(&user.name)),
     }
+    for warning in &user.warnings {
+        print_stderr!("meridian: {}", printable(warning));
+    }
     warn_of_file(name, &user);
     if closes_api {
         announce_sign_in();
@@ -143,7 +169,33 @@ pub(super) fn import(
     let body = with_tenant(body, tenant);
     let closes_api = users.values().any(|user| user.grant.is_some()) && !requires_sign_in(api)?;
     let answer = api.exchange("POST", "/api/v1/accounts", &body)?;
-    let stored: StoredAccounts = read(&answer)?;
+    report_import(api, &answer, closes_api)
+}
+
+/// Sends a CSV or XLSX file of users to the cluster.
+pub(super) fn import_table(
+    api: &ApiArgs,
+    file: &[u8],
+    layout: TableLayout,
+    tenant: Option<String>,
+) -> CommandResult {
+    let parameters = [
+        ("encoding", layout.encoding),
+        ("sheet", layout.sheet),
+        ("header", layout.header),
+        ("columns", layout.columns),
+        ("tenant", tenant),
+    ];
+    let pair = |(name, value): (&str, Option<String>)| Some(format!("{name}={}", escaped(&value?)));
+    let query = Vec::from_iter(parameters.into_iter().filter_map(pair)).join("&");
+    let was_open = !requires_sign_in(api)?;
+    let answer = api.send_bytes("POST", &format!("/api/v1/users?{query}"), file)?;
+    let closes_api = was_open && matches!(api.get_unless("/api/v1/users?limit=1", 401), Ok(None));
+    report_import(api, &answer, closes_api)
+}
+
+fn report_import(api: &ApiArgs, answer: &Value, closes_api: bool) -> CommandResult {
+    let stored: StoredAccounts = read(answer)?;
     let counts = &stored.users;
     match api.json {
         true => print_stdout!("{answer}"),
@@ -153,6 +205,9 @@ pub(super) fn import(
             counts.changed,
             counts.unchanged
         ),
+    }
+    for name in &stored.short_passwords {
+        print_stderr!("meridian: {}", password::short_warning(&printable(name)));
     }
     if let count @ 1.. = stored.users_in_file {
         print_stderr!(

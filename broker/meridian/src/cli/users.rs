@@ -70,13 +70,16 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         place: UserPlace,
     },
-    /// Copy the users of a users file into the cluster, with their passwords and roles
+    /// Copy the users of a file into the cluster, with their passwords and roles
     Import {
-        /// Path of the users file
+        /// A users file, or a table (.csv, .tsv, .xlsx) with the columns user, password, role and
+        /// regions
         file: PathBuf,
         /// The tenant that gets the users. They keep their names
         #[arg(long)]
         tenant: Option<String>,
+        #[command(flatten)]
+        layout: cluster_users::TableLayout,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -154,14 +157,36 @@ pub(super) fn run(command: UserCommand) -> CommandResult {
             }
             Ok(())
         }
-        UserCommand::Import { file, tenant, api } => {
-            let users = read(&file)?;
-            if users.is_empty() {
-                return Err(format!("{} is missing, or has no users", file.display()));
-            }
-            cluster_users::import(&api, &users, tenant.as_deref())
-        }
+        UserCommand::Import {
+            file,
+            tenant,
+            layout,
+            api,
+        } => import(&api, &file, layout, tenant),
     }
+}
+
+fn import(
+    api: &ApiArgs,
+    file: &Path,
+    layout: cluster_users::TableLayout,
+    tenant: Option<String>,
+) -> CommandResult {
+    let ending = file.extension().unwrap_or_default().to_ascii_lowercase();
+    if matches!(
+        ending.to_str(),
+        Some("csv" | "tsv" | "xlsx" | "xls" | "ods")
+    ) || has_option(&["--encoding", "--sheet", "--header", "--columns"])
+    {
+        let table = std::fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        return cluster_users::import_table(api, &table, layout, tenant);
+    }
+    let hint = "if the file is a table, its name must end with .csv, .tsv or .xlsx";
+    let users = read(file).map_err(|error| format!("{error}\n{hint}"))?;
+    if users.is_empty() {
+        return Err(format!("{} is missing, or has no users", file.display()));
+    }
+    cluster_users::import(api, &users, tenant.as_deref())
 }
 
 fn unknown(file: &Path, name: &str) -> String {
@@ -190,8 +215,12 @@ fn add(
     }
     let mut users = read(&place.file)?;
     let had_roles = has_roles(&users);
-    let hash = password::hash(new_password()?.as_bytes())?;
+    let entered = new_password()?;
+    let hash = password::hash(entered.as_bytes())?;
     let grant = grant.unwrap_or_else(|| users.get(&name).and_then(|known| known.grant.clone()));
+    if grant.is_some() && password::is_short(&entered) {
+        print_stderr!("meridian: {}", password::short_warning(&printable(&name)));
+    }
     users.insert(name, UserRecord { hash, grant });
     write_roles(&place.file, &users, had_roles)
 }

@@ -1,6 +1,7 @@
 //! Stores the objects of an import through the HTTP API.
 
 use meridian_auth::password;
+use meridian_fleet::vehicles::doubts::ROW_DOUBTS;
 use meridian_import::{ImportPlan, ImportedSecret, ImportedUser, TargetCluster};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -102,11 +103,16 @@ pub(super) fn store(
     }
     // Before the fences, which may name their groups.
     if plan.vehicles.count() > 0 {
-        let answer = api.send_text(
-            "POST",
-            "/api/v1/vehicles",
-            &plan.vehicles.to_csv(options.region)?,
-        );
+        let file = plan.vehicles.to_csv(options.region)?;
+        // These ids and groups have passed through no spreadsheet, so they are meant as they are.
+        let path = format!("/api/v1/vehicles?keep={}", ROW_DOUBTS.join(","));
+        let answer = match api.send_text("POST", &path, &file) {
+            // A node of release 0.3 has no doubts, and refuses the parameter.
+            Err(error) if error.starts_with("keep:") => {
+                api.send_text("POST", "/api/v1/vehicles", &file)
+            }
+            answer => answer,
+        };
         let answer = answer.map_err(|error| failed(&answers, error))?;
         answers.insert("vehicles".to_owned(), answer);
     }

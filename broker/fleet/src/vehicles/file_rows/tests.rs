@@ -1,8 +1,23 @@
+use serde_json::json;
+
 use super::*;
+use crate::spreadsheet::FileChoices;
+use crate::vehicles::csv_file::write;
+
+fn read(bytes: &[u8]) -> VehicleFile {
+    VehicleFile::of(Spreadsheet::parse(bytes, &VEHICLE_FILE, &FileChoices::default()).unwrap())
+}
+
+fn mistakes(text: &str) -> serde_json::Value {
+    let all = read(text.as_bytes()).preview.finished().mistakes;
+    all.iter()
+        .map(|one| json!([one.line, json!(one)["code"]]))
+        .collect()
+}
 
 fn names(bytes: &[u8]) -> Vec<(usize, String, String)> {
-    let file = read(bytes, 100);
-    assert_eq!(file.mistakes, []);
+    let file = read(bytes);
+    assert!(file.preview.mistakes.is_empty(), "{:?}", file.preview);
     let row = |row: VehicleRow| (row.line, row.device, row.values.name.unwrap_or_default());
     file.rows.into_iter().map(row).collect()
 }
@@ -36,7 +51,7 @@ fn each_way_to_save_a_table_gives_the_same_vehicle() {
     ];
     for (line, bytes) in forms {
         let expected = (line, "007".to_owned(), "Müller’s, \"big\"; €".to_owned());
-        assert_eq!(names(bytes), [expected], "{}", decode(bytes));
+        assert_eq!(names(bytes), [expected], "{}", bytes.escape_ascii());
     }
 }
 
@@ -44,25 +59,20 @@ fn each_way_to_save_a_table_gives_the_same_vehicle() {
 fn all_mistakes_are_named_with_their_lines() {
     let text =
         "device,icon,notes\na,car,\"two\nlines\"\n\n,lorry\n3.5E+14\nb,van,x,y\nc,,\"open\nd";
-    let file = read(text.as_bytes(), 100);
-    let found = file
-        .mistakes
-        .iter()
-        .map(|one| (one.line, one.fault.clone()));
     let expected = [
-        (5, VehicleFault::Empty),
-        (5, VehicleFault::UnknownIcon),
-        (6, VehicleFault::RoundedNumber),
-        (7, VehicleFault::TooManyCells),
-        (8, VehicleFault::OpenQuote),
+        (5, "empty"),
+        (5, "unknown_icon"),
+        (6, "rounded_number"),
+        (7, "too_many_cells"),
+        (8, "open_quote"),
     ];
-    assert_eq!(found.collect::<Vec<_>>(), expected);
-    for (text, fault) in [
-        ("", VehicleFault::NoHeader),
-        ("a,Van 1\n", VehicleFault::NoHeader),
-        ("device,name,Nombre\n", VehicleFault::RepeatedColumn),
+    assert_eq!(mistakes(text), json!(expected));
+    for (text, code) in [
+        ("", "no_header"),
+        ("a,Van 1\n", "no_header"),
+        ("device,name,Nombre\n", "repeated_column"),
     ] {
-        assert_eq!(read(text.as_bytes(), 100).mistakes[0].fault, fault);
+        assert_eq!(mistakes(text), json!([[1, code]]));
     }
 }
 
@@ -77,8 +87,8 @@ fn an_exported_file_has_no_formula_and_is_read_back_unchanged() {
     };
     for separator in *b",;" {
         let bytes = write([("-7", &vehicle)].into_iter(), separator).unwrap();
-        assert!(decode(&bytes).contains("'=1+1"));
-        let file = read(&bytes, 100);
+        assert!(String::from_utf8_lossy(&bytes).contains("'=1+1"));
+        let file = read(&bytes);
         assert_eq!(
             (&*file.rows[0].device, &file.rows[0].values),
             ("-7", &vehicle)

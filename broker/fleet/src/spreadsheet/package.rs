@@ -1,0 +1,116 @@
+//! The ZIP archive of a workbook, and the XML of its parts (ECMA-376, part 2).
+//!
+//! A few bytes can unpack to gigabytes, so all reads of one workbook share a limit.
+
+use std::io::Read;
+
+use flate2::bufread::DeflateDecoder;
+use quick_xml::escape::unescape;
+use quick_xml::events::{BytesStart, Event};
+use quick_xml::{Reader, XmlVersion};
+use rawzip::{CompressionMethod, ZipArchive};
+
+use super::mistake::FileFault;
+
+/// Size of the unpacked parts together with the rows that are made of them.
+const UNPACKED_MIB_MAX: usize = 128;
+/// Files in the archive that are looked at.
+const PARTS_MAX: usize = 10_000;
+/// Levels of elements in a part.
+const DEPTH_MAX: usize = 64;
+
+/// See the module.
+pub(super) struct WorkbookPackage<'a> {
+    bytes: &'a [u8],
+    bytes_left: usize,
+}
+
+impl<'a> WorkbookPackage<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        WorkbookPackage { bytes, bytes_left: UNPACKED_MIB_MAX << 20 }
+    }
+
+    /// Counts memory against the limit.
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), FileFault> {
+        let (left, max) = (self.bytes_left.checked_sub(bytes), UNPACKED_MIB_MAX);
+        self.bytes_left = left.ok_or(FileFault::WorkbookTooLarge { max })?;
+        Ok(())
+    }
+
+    /// The text of a part. A relative `path` begins in the folder of the workbook.
+    pub(super) fn part(&mut self, path: &str) -> Result<String, FileFault> {
+        let path = (path.strip_prefix('/')).map_or_else(|| format!("xl/{path}"), str::to_owned);
+        let archive = ZipArchive::from_slice(self.bytes).map_err(FileFault::unreadable)?;
+        for record in archive.entries().take(PARTS_MAX) {
+            let record = record.map_err(FileFault::unreadable)?;
+            if !record.file_path().as_ref().eq_ignore_ascii_case(path.as_bytes()) {
+                continue;
+            }
+            let size = record.uncompressed_size_hint();
+            self.spend(usize::try_from(size).unwrap_or(usize::MAX))?;
+            let entry = (archive.get_entry(record.wayfinder())).map_err(FileFault::unreadable)?;
+            let data: Box<dyn Read> = match record.compression_method() {
+                CompressionMethod::STORE => Box::new(entry.data()),
+                _ => Box::new(DeflateDecoder::new(entry.data())),
+            };
+            // A part that is longer than it claims is cut here, and then fails its checksum.
+            let text = std::io::read_to_string(entry.verifying_reader(data.take(size)));
+            return text.map_err(FileFault::unreadable);
+        }
+        Err(FileFault::unreadable(format!("it lacks {path}")))
+    }
+}
+
+/// A step through a part. The names of elements have no prefix.
+pub(super) enum XmlStep<'a> {
+    Open(&'a [u8], &'a BytesStart<'a>),
+    /// With the text since the last element was opened.
+    Close(&'a [u8], &'a str),
+}
+
+/// Calls `visit` at the beginning and at the end of each element.
+pub(super) fn walk(
+    xml: &str,
+    mut visit: impl FnMut(XmlStep<'_>) -> Result<(), FileFault>,
+) -> Result<(), FileFault> {
+    let (mut reader, mut text, mut depth) = (Reader::from_str(xml), String::new(), 0);
+    reader.config_mut().expand_empty_elements = true;
+    loop {
+        match reader.read_event().map_err(FileFault::unreadable)? {
+            Event::Start(_) if depth == DEPTH_MAX => {
+                return Err(FileFault::unreadable("its XML is nested too deeply"));
+            }
+            Event::Start(element) => {
+                depth += 1;
+                text.clear();
+                visit(XmlStep::Open(element.local_name().as_ref(), &element))?;
+            }
+            Event::End(element) => {
+                depth -= 1;
+                visit(XmlStep::Close(element.local_name().as_ref(), &text))?;
+                text.clear();
+            }
+            Event::Text(part) => text += &part.xml10_content().map_err(FileFault::unreadable)?,
+            Event::CData(part) => text += &part.xml10_content().map_err(FileFault::unreadable)?,
+            Event::GeneralRef(name) => {
+                let reference = format!("&{};", String::from_utf8_lossy(&name));
+                text += &unescape(&reference).map_err(FileFault::unreadable)?;
+            }
+            Event::Eof if depth == 0 => return Ok(()),
+            Event::Eof => return Err(FileFault::unreadable("its XML ends too early")),
+            _ => {}
+        }
+    }
+}
+
+/// The value of an attribute; empty if the element lacks it.
+pub(super) fn attribute(element: &BytesStart<'_>, name: &str) -> Result<String, FileFault> {
+    for found in element.attributes().with_checks(false) {
+        let found = found.map_err(FileFault::unreadable)?;
+        if found.key.local_name().as_ref() == name.as_bytes() {
+            let value = found.normalized_value(XmlVersion::Implicit1_0);
+            return value.map(String::from).map_err(FileFault::unreadable);
+        }
+    }
+    Ok(String::new())
+}

@@ -1,0 +1,161 @@
+//! Reads a CSV file or a workbook as rows whose columns have a meaning.
+
+use meridian_base::runtime;
+use tokio::sync::Semaphore;
+
+use super::choices::{FileChoices, RowChoice};
+use super::columns::{ColumnMeanings, FileKind, IGNORED, TITLE_LINES_MAX};
+use super::mistake::FileFault;
+use super::preview::FilePreview;
+use super::row::{COLUMNS_MAX, SheetRow};
+use super::xlsx::Workbook;
+use super::{csv_text, encoding};
+
+/// Files that are read at a time. A small workbook can take much memory.
+static READ_TURNS: Semaphore = Semaphore::const_new(2);
+
+/// The content of a file.
+#[derive(Default)]
+pub struct Spreadsheet {
+    /// Empty while the encoding, the sheet or a column is in doubt.
+    pub rows: Vec<SheetRow>,
+    pub preview: FilePreview,
+}
+
+impl Spreadsheet {
+    /// `None` if the file has more rows than `kind` allows.
+    pub async fn read(
+        bytes: impl AsRef<[u8]> + Send + 'static,
+        kind: &'static FileKind,
+        choices: FileChoices,
+    ) -> Option<Self> {
+        let turn = READ_TURNS.acquire().await;
+        let read = runtime::blocking(move || {
+            let _turn = turn;
+            Self::parse(bytes.as_ref(), kind, &choices)
+        });
+        read.await
+    }
+
+    pub(crate) fn parse(bytes: &[u8], kind: &FileKind, choices: &FileChoices) -> Option<Self> {
+        let mut file = Spreadsheet::default();
+        let read = match bytes {
+            [b'P', b'K', 3, 4, ..] => file.read_workbook(bytes, kind, choices),
+            [0xd0, 0xcf, 0x11, 0xe0, ..] => Err(FileFault::unreadable("it is XLS, or has a password")),
+            _ => {
+                file.read_text(bytes, kind, choices);
+                Ok(())
+            }
+        };
+        if file.rows.len() > kind.rows_max + 1 {
+            return None;
+        }
+        match read {
+            Ok(()) => file.read_table(kind, choices),
+            Err(fault) => file.preview.refuse(0, None, fault),
+        }
+        Some(file)
+    }
+
+    fn read_text(&mut self, bytes: &[u8], kind: &FileKind, choices: &FileChoices) {
+        let decoded = encoding::decode(bytes, choices.encoding);
+        let encoding = decoded.encoding.name().to_lowercase();
+        self.preview.encoding = Some(encoding.clone());
+        if let Some(line) = decoded.wrong_line {
+            (self.preview).refuse(line, None, FileFault::WrongEncoding { encoding });
+        }
+        if let Some((line, word)) = decoded.unclear {
+            let readings = encoding::readings(if kind.secrets.is_empty() { word } else { &[] });
+            (self.preview).refuse(line, None, FileFault::UnclearEncoding { readings });
+        }
+        self.rows = csv_text::rows(&decoded.text, kind, choices.header);
+    }
+
+    /// Reads the chosen sheet, or the only one with a header, or the only one with rows.
+    fn read_workbook(&mut self, bytes: &[u8], kind: &FileKind, choices: &FileChoices) -> Result<(), FileFault> {
+        let mut workbook = Workbook::open(bytes)?;
+        let (sheets, mut tables) = (workbook.sheet_names(), Vec::new());
+        self.preview.sheets.clone_from(&sheets);
+        for (at, name) in sheets.iter().enumerate() {
+            if choices.sheet.as_ref().is_some_and(|chosen| chosen != name) {
+                continue;
+            }
+            let mut rows = workbook.rows(at, kind.read_rows_max())?;
+            let top = rows.iter().take(TITLE_LINES_MAX).enumerate();
+            let ranks = top.filter_map(|(at, row)| Some((kind.header_rank(row, choices.header)?, at)));
+            if let Some((_, first)) = ranks.max() {
+                tables.push((name.clone(), rows.split_off(first)));
+            }
+        }
+        if tables.iter().any(|(_, rows)| kind.is_header(&rows[0])) {
+            tables.retain(|(_, rows)| kind.is_header(&rows[0]));
+        }
+        if tables.len() > 1 || choices.sheet.as_ref().is_some_and(|name| !sheets.contains(name)) {
+            return Err(FileFault::UnclearSheet { sheets });
+        }
+        if let Some((name, rows)) = tables.pop() {
+            (self.preview.sheet, self.rows) = (Some(name), rows);
+        }
+        Ok(())
+    }
+
+    /// Takes the header from the rows, and leaves those that can be imported.
+    fn read_table(&mut self, kind: &FileKind, choices: &FileChoices) {
+        let widest = self.rows.iter().map(SheetRow::width).max().unwrap_or(0);
+        // In a CSV file, a surplus cell means that a separator in a text has shifted the others.
+        let width = match (&self.preview.sheet, self.rows.first()) {
+            (None, Some(first)) => widest.min(first.cells.len()),
+            _ => widest,
+        };
+        let header = match choices.header == Some(0) || self.rows.is_empty() {
+            true => SheetRow::default(),
+            false => self.rows.remove(0),
+        };
+        self.read_header(&header, width.min(COLUMNS_MAX), kind, choices);
+        let Spreadsheet { rows, preview } = self;
+        // A row with an open quote has swallowed the lines below it, which must not vanish with it.
+        let is_skipped = |row: &SheetRow| {
+            choices.by_line.get(&row.line) == Some(&RowChoice::Skip) && !row.has_open_quote
+        };
+        // Files that were joined have the header again.
+        rows.retain(|row| row.cells != header.cells && !is_skipped(row));
+        preview.show(rows, kind.secrets);
+        if !preview.mistakes.is_empty() {
+            rows.clear();
+        }
+        for row in rows.extract_if(.., |row| row.has_open_quote || row.width() > width) {
+            let fault = match row.has_open_quote {
+                true => FileFault::OpenQuote,
+                false => FileFault::TooManyCells,
+            };
+            preview.refuse(row.line, None, fault);
+        }
+    }
+
+    fn read_header(&mut self, header: &SheetRow, width: usize, kind: &FileKind, choices: &FileChoices) {
+        let (preview, line, needed) = (&mut self.preview, header.line, kind.columns[0].name);
+        let ColumnMeanings { names, rivals } = kind.meanings(header);
+        // Without a known title, the first row may as well be data.
+        let is_header = choices.header.is_some() || names.iter().any(|name| *name != IGNORED);
+        let title = |at: usize| header.cell(at).trim().to_owned();
+        preview.header = line;
+        preview.titles = (0..width).map(title).collect();
+        preview.columns = choices.columns.clone().unwrap_or(names);
+        preview.columns.resize(width, IGNORED);
+        let columns = preview.columns.join(",");
+        if header.has_open_quote {
+            preview.refuse(line, None, FileFault::OpenQuote);
+        } else if !is_header || preview.place(needed).is_none() {
+            preview.refuse(line.max(1), None, FileFault::NoHeader { needed });
+        } else if choices.columns.is_none() {
+            for (taken, rival) in rivals {
+                let (known, columns) = (title(taken), columns.clone());
+                let fault = FileFault::RepeatedColumn { known, columns };
+                preview.refuse(line, Some((preview.columns[taken], &title(rival))), fault);
+            }
+            if kind.is_strict && let Some(title) = preview.ignored().into_iter().next() {
+                preview.refuse(line, None, FileFault::UnknownColumn { title, columns });
+            }
+        }
+    }
+}
