@@ -21,9 +21,9 @@ def picture(page: Page, node: Broker, name: str) -> None:
     page.screenshot(path=Path(os.environ.get("MERIDIAN_PICTURES", node.folder)) / f"{name}.png")
 
 
-def import_file(page: Page, text: str) -> None:
-    file = {"name": "fleet.csv", "mimeType": "text/csv", "buffer": text.encode("cp1252")}
-    page.get_by_label("Import a CSV file").set_input_files(file)
+def import_file(page: Page, text: str, encoding: str = "cp1252") -> None:
+    file = {"name": "fleet.csv", "mimeType": "text/csv", "buffer": text.encode(encoding)}
+    page.locator("input[type=file]").set_input_files(file)
 
 
 def test_a_vehicle_is_described_and_commanded(own_broker: Broker, open_page: OpenPage) -> None:
@@ -81,16 +81,55 @@ def test_a_vehicle_is_described_and_commanded(own_broker: Broker, open_page: Ope
     assert get(node, "devices/t-17")["fences"] == ["yard"]
 
 
+def test_the_preview_asks_about_each_doubt(own_broker: Broker, open_page: OpenPage) -> None:
+    node = own_broker
+    drive(node, "0451", 60)
+    page = open_page("about:blank", locale="es-ES")
+    page.add_init_script("HTMLCanvasElement.prototype.getContext = () => null")
+    page.goto(f"http://127.0.0.1:{node.http}/#/fleet?file")
+    import_file(page, "ID;Lokalizator;Grupo\n1;451;Łódź\n2;452;ŁÓDŹ\n;Total;\n", "cp1250")
+    store = page.get_by_role("button", name="Importar", exact=True)
+    page.get_by_role("button", name="Łódź").click()
+    expect(page.get_by_text("solo numere las filas")).to_be_visible()
+    expect(store).to_be_disabled()
+    page.get_by_label("Lokalizator").select_option("device")
+    for answer in "Usar «0451»", "Usar «Łódź»", "Omitir la línea":
+        page.get_by_role("button", name=answer).click()
+        expect(page.get_by_role("button", name=answer)).to_be_hidden()
+    expect(page.get_by_text("una posición: 1 de 2")).to_be_visible()
+    assert get(node, "vehicles")["data"] == []
+    store.click()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Exportar").click()
+    exported = download.value.path().read_text("utf-8")
+    assert exported.startswith("\ufeffId del dispositivo;Región;")
+    assert exported.splitlines()[1:] == ["0451;;;;Łódź;;;", "452;;;;Łódź;;;"]
+    again = done(node, "POST", "vehicles", exported.encode())
+    assert (again["unchanged"], again["ignored_columns"]) == (2, [])
+
+    page.goto(f"http://127.0.0.1:{node.http}/#/access")
+    expect(page.get_by_role("button", name="Nuevo usuario")).to_be_visible()
+    import_file(page, "usuario;clave;rol\nroot;x;admin\n")
+    expect(page.get_by_text("al menos 8 caracteres")).to_be_visible()
+    expect(store).to_be_disabled()
+    page.keyboard.press("Escape")
+    import_file(page, "usuario;clave\ntruck-7;x\n")
+    store.click()
+    expect(page.get_by_role("rowheader", name="truck-7")).to_be_visible()
+
+
 def test_50000_vehicles_are_imported_and_found(own_broker: Broker, open_page: OpenPage) -> None:
     page = open_page(f"http://127.0.0.1:{own_broker.http}/#/fleet")
     page.get_by_role("link", name="Import and export").click()
     import_file(page, "device;icon\na;lorry\n;van\n")
-    expect(page.get_by_role("listitem").filter(has_text="Line")).to_have_text(
-        [re.compile("Line 2, column icon: “lorry”"), "Line 3, column device: The cell is empty."])
+    expect(page.get_by_role("listitem").filter(has_text="Line")).to_contain_text(
+        ["Line 2, column Icon: “lorry”", "Line 3, column Id of the device: The cell is empty."])
     picture(page, own_broker, "vehicle-import")
+    page.keyboard.press("Escape")
     lines = [f"t{at};Kühlwagen {at};K-{at};Depot {at % 50}" for at in range(50_000)]
     import_file(page, "\r\n".join(["device;name;plate;group", *lines]))
-    expect(page.get_by_text("New: 50,000, changed: 0")).to_be_visible()
+    page.get_by_role("button", name="Import", exact=True).click()
+    expect(page.get_by_text("imported. New: 50,000, changed: 0")).to_be_visible()
     with page.expect_download() as download:
         page.get_by_role("button", name="Export all as CSV").click()
     assert download.value.path().read_text().count("Kühlwagen") == len(lines)
@@ -122,9 +161,14 @@ def test_a_job_is_sent_to_a_fence_and_cancelled(own_broker: Broker, open_page: O
     page.get_by_label("Command", exact=True).fill("lock")
     page.get_by_label("Also vehicles that come later").check()
     page.get_by_role("button", name="Send").click()
+    question = page.get_by_role("dialog", name="Send “lock” to 2 vehicles?")
+    expect(question).to_be_visible()
+    assert get(node, "jobs")["data"] == []
+    question.get_by_role("button", name="Start the job").click()
     tracker.publish(tracker.message(WAIT_S).properties.ResponseTopic, "all doors locked", 1)
     page.get_by_text("1 \u00d7 waiting, 1 \u00d7 answered").click()
     expect(page.get_by_text("all doors locked")).to_be_visible()
+    expect(page.get_by_text("t-18 waits until it is connected")).to_be_visible()
     page.get_by_role("button", name="Cancel the job").click()
     expect(page.get_by_text("t-18 not sent")).to_be_visible()
     picture(page, node, "jobs")

@@ -66,14 +66,15 @@ def test_the_bill_counts_each_message_once_over_restarts(provider: Api) -> None:
     assert sum(int(row.split("\t")[4]) for row in lines()[1:-1]) == 25
 
 
-def signed_in(open_page: Callable[..., Page], url: str, user: str, refused: list[str]) -> Page:
+def signed_in(open_page: Callable[..., Page], url: str, user: str, refused: list[str],
+              password: str = PASSWORD) -> Page:
     """Opens a page without a map, which is slow to draw. Adds forbidden calls to `refused`."""
     page = open_page("about:blank")
     page.add_init_script("HTMLCanvasElement.prototype.getContext = () => null")
     page.on("response", lambda answer: answer.status == 403 and refused.append(answer.url))
     page.goto(url)
     page.get_by_label("User name").fill(user)
-    page.get_by_label("Password").fill(PASSWORD)
+    page.get_by_label("Password").fill(password)
     page.get_by_role("button", name="Sign in", exact=True).click()
     return page
 
@@ -94,14 +95,14 @@ def test_a_provider_adds_a_tenant_whose_admin_uses_the_dashboard(
     page.get_by_role("button", name="Users").click()
     page.get_by_role("button", name="New user").click()
     page.get_by_label("Name", exact=True).fill("nora")
-    page.get_by_label("Password").fill(PASSWORD)
+    page.get_by_label("Password").fill("long enough")
     page.get_by_role("combobox", name="Tenant").select_option("nord")
     page.get_by_role("combobox", name="Role").select_option("admin")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("row", name="nora")).to_contain_text("nord")
     page.close()
 
-    page = signed_in(open_page, f"{provider.node.url}/#/fleet", "nora", refused)
+    page = signed_in(open_page, f"{provider.node.url}/#/fleet", "nora", refused, "long enough")
     expect(page.locator("nav .state.live")).to_be_visible()
     provider.report("nord:oulu", "sander")
     expect(page.get_by_role("option")).to_contain_text(["plough", "sander"])
@@ -111,4 +112,7 @@ def test_a_provider_adds_a_tenant_whose_admin_uses_the_dashboard(
     page.get_by_role("button", name="Usage").click()
     page.get_by_label("First day").fill("2000-01-01")
     expect(page.get_by_role("row", name="Total")).to_be_visible()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="CSV").click()
+    assert download.value.path().read_text("utf-8-sig").startswith("Day,Devices,Messages from")
     assert refused == []

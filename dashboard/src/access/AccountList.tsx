@@ -32,9 +32,10 @@ interface Props<T> {
   /** The headings behind that of the name, with their cells. */
   columns: [string, (row: T) => ReactNode][];
   Editor: (props: EditorProps<T>) => ReactNode;
+  Import?: (props: { onDone: (result: string) => void }) => ReactNode;
 }
 
-export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>) {
+export function AccountList<T>({ kind, path, nameOf, columns, Editor, Import }: Props<T>) {
   const { t } = useWords();
   const [text, setText] = useState('');
   const [edited, setEdited] = useState<{ row: T | null } | null>(null);
@@ -57,6 +58,7 @@ export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>
       <p className="quiet">{t(`access.${kind}.about`)}</p>
       <div className="tools">
         {hasSearch && <SearchField label={t('access.search')} value={text} onChange={setText} />}
+        {Import && <Import onDone={finish} />}
         <button type="button" className="primary" onClick={() => setEdited({ row: null })}>
           <Icon name="plus" size={18} /> {t(`access.${kind}.new`)}
         </button>

@@ -98,6 +98,9 @@ function TenantEditor({ edited, onClose, onSaved }: EditorProps<Tenant>) {
   const [limits, setLimits] = useState(edited?.limits ?? {});
   const [suspended, setSuspended] = useState(edited?.suspended ?? false);
   const [warnings, setWarnings] = useState<string[]>([]);
+  const shared = useValue(session.fences).filter(
+    ({ properties }) => !properties.regions?.length,
+  ).length;
   const save = async () => {
     const path = `tenants/${segment(name)}`;
     if (!edited) await requireFree(path);
@@ -126,6 +129,7 @@ function TenantEditor({ edited, onClose, onSaved }: EditorProps<Tenant>) {
         onChange={setRegions}
       />
       <small className="quiet">{t('tenant.regions', { name: name || '…' })}</small>
+      {shared > 0 && <p className="danger">{t('tenant.sharedFences', { count: shared })}</p>}
       <h3>{t('tenant.limits')}</h3>
       <div className="fields">
         {LIMITS.map(([limit, text]) => (

@@ -2,13 +2,14 @@
 
 import { useState } from 'react';
 
-import { call, download, segment } from '../api/client';
+import { call, segment } from '../api/client';
 import { useRead } from '../api/queries';
 import type { TenantUsage } from '../api/types';
+import { csvLines } from '../files/csv';
 import { useWords } from '../settings';
 import { Icon } from '../ui/Icon';
 import { ScrollArea } from '../ui/ScrollArea';
-import { ErrorText, messageOf } from '../ui/messages';
+import { ErrorText } from '../ui/messages';
 import { save } from '../ui/save';
 
 /** The counts with their headings and their formats. */
@@ -21,23 +22,24 @@ const COLUMNS = [
 ] as const;
 
 export function Usage({ tenant }: { tenant: string }) {
-  const { t } = useWords();
+  const { t, locale } = useWords();
   // The node chooses a day that the user has not chosen.
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
-  const [unsaved, setUnsaved] = useState<{ usage?: TenantUsage; error?: string }>({});
   const path = `tenants/${segment(tenant)}/usage`;
   const query = new URLSearchParams(Object.entries(chosen).filter(([, day]) => day)).toString();
-  const read = useRead({
+  const { data, error } = useRead({
     queryKey: ['usage', path, query],
     queryFn: ({ signal }) => call<TenantUsage>(`${path}?${query}`, { signal }),
   });
-  const usage = read.error ? undefined : read.data;
-  const error = read.error ?? (unsaved.usage === usage ? unsaved.error : undefined);
-  const saveFile = ({ from, to }: TenantUsage) =>
-    download(`${path}.csv?from=${from}&to=${to}`).then(
-      (file) => save(file, `usage-${tenant}-${from}-${to}.csv`),
-      (problem: unknown) => setUnsaved({ usage, error: messageOf(problem) }),
+  const usage = error ? undefined : data;
+  const saveFile = ({ from, to, days }: TenantUsage) => {
+    const titles = COLUMNS.map(
+      ([, heading, unit]) => t(heading) + (unit === 'bytes' ? ' (B)' : ''),
     );
+    const rows = days.map((counts) => [counts.day, ...COLUMNS.map(([name]) => counts[name])]);
+    const text = csvLines([[t('report.day'), ...titles], ...rows], locale);
+    save(new Blob([text], { type: 'text/csv' }), `usage-${tenant}-${from}-${to}.csv`);
+  };
   return (
     <>
       <div className="tools period">
@@ -52,7 +54,7 @@ export function Usage({ tenant }: { tenant: string }) {
           </label>
         ))}
         {usage && (
-          <button type="button" title={t('report.csv')} onClick={() => void saveFile(usage)}>
+          <button type="button" title={t('report.csv')} onClick={() => saveFile(usage)}>
             <Icon name="download" size={18} /> CSV
           </button>
         )}

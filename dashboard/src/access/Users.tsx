@@ -3,8 +3,9 @@
 import { useState } from 'react';
 
 import { call, segment } from '../api/client';
-import type { ClusterUser } from '../api/types';
+import type { ClusterUser, Schemas } from '../api/types';
 import { user } from '../api/user';
+import { FileImport } from '../files/FileImport';
 import { useWords } from '../settings';
 import { useValue } from '../ui/observable';
 import { AccountList, type EditorProps } from './AccountList';
@@ -18,6 +19,11 @@ import {
   inRequest,
   requireFree,
 } from './fields';
+
+type ImportedUsers = Schemas['ImportedUsers'];
+
+/** For a user with a role. The API only warns of a shorter password. */
+const PASSWORD_CHARS_MIN = 8;
 
 export function Users() {
   const { t } = useWords();
@@ -38,7 +44,36 @@ export function Users() {
         [t('access.note'), note],
       ]}
       Editor={UserEditor}
+      Import={UserImport}
     />
+  );
+}
+
+function UserImport({ onDone }: { onDone: (result: string) => void }) {
+  const { t } = useWords();
+  const isOpen = useValue(user)?.user === null;
+  const [tenant, setTenant] = useState('');
+  const labels = {
+    user: t('signIn.user'),
+    password: t('signIn.password'),
+    password_hash: t('access.hash'),
+    role: t('access.role'),
+    regions: t('access.regions'),
+  };
+  const summary = ({ users }: ImportedUsers) => t('file.counts', users);
+  const objection = ({ short_passwords: [name] }: ImportedUsers) =>
+    name && `${name}: ${t('access.passwordLength', { count: PASSWORD_CHARS_MIN })}`;
+  return (
+    <FileImport<ImportedUsers>
+      path="users"
+      {...{ labels, tenant, summary, objection }}
+      onDone={(result) => onDone(`${t('table.imported')} ${summary(result)}`)}
+    >
+      <p className="quiet">
+        {t('access.import')} {isOpen && t('access.firstRole')}
+      </p>
+      <TenantField value={tenant} onChange={setTenant} />
+    </FileImport>
   );
 }
 
@@ -73,10 +108,14 @@ function UserEditor({ edited, onClose, onSaved }: EditorProps<ClusterUser>) {
           type="password"
           autoComplete="new-password"
           required={!edited}
+          minLength={rights.role === 'none' ? undefined : PASSWORD_CHARS_MIN}
           value={password}
           onChange={({ target }) => setPassword(target.value)}
         />
       </label>
+      {rights.role !== 'none' && (
+        <small className="quiet">{t('access.passwordLength', { count: PASSWORD_CHARS_MIN })}</small>
+      )}
       {edited && <small className="quiet">{t('access.newPassword.effect')}</small>}
       <TenantField value={tenant} onChange={setTenant} />
       <RightsFields value={rights} onChange={setRights} />

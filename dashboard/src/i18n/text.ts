@@ -7,6 +7,7 @@ import * as commands from './texts/commands';
 import * as customer from './texts/customer';
 import * as demo from './texts/demo';
 import * as fences from './texts/fences';
+import * as files from './texts/files';
 import * as fleet from './texts/fleet';
 import * as frame from './texts/frame';
 import * as mqtt from './texts/mqtt';
@@ -25,6 +26,7 @@ const textsIn = (language: Language) => ({
   ...customer[language],
   ...demo[language],
   ...fences[language],
+  ...files[language],
   ...fleet[language],
   ...frame[language],
   ...mqtt[language],

@@ -2,102 +2,73 @@
 
 import { useState } from 'react';
 
-import { Refused, call, download } from '../api/client';
+import { download } from '../api/client';
 import type { ImportedVehicles } from '../api/types';
 import { useMay } from '../api/user';
 import { useShared } from '../context';
+import { FileImport } from '../files/FileImport';
+import { csvLines } from '../files/csv';
+import { csvMarksOf } from '../i18n/locale';
 import { link } from '../route';
 import { useWords } from '../settings';
 import { BackTitle } from '../ui/BackTitle';
 import { Icon } from '../ui/Icon';
-import { ErrorText, NodeWords, messageOf } from '../ui/messages';
+import { ErrorText, messageOf } from '../ui/messages';
 import { save } from '../ui/save';
-import { CHANGE_TIMEOUT_MS, readDescriptions } from './descriptions';
-import { mistakesInWords } from './mistakes';
+import { readDescriptions } from './descriptions';
 
-type Result = { imported: ImportedVehicles } | { problem: unknown };
+const COLUMNS = ['device', 'name', 'plate', 'group', 'driver', 'icon', 'notes', 'region'] as const;
 
 export function VehicleFiles() {
   const { session } = useShared();
-  const { t, language } = useWords();
+  const { t, locale } = useWords();
   const mayImport = useMay('dispatcher');
-  const [result, setResult] = useState<Result | 'busy'>();
-  const importFile = async (input: HTMLInputElement) => {
-    const body = input.files?.[0];
-    if (!body) return;
-    setResult('busy');
-    try {
-      const options = { method: 'POST', body, timeoutMs: CHANGE_TIMEOUT_MS } as const;
-      const imported = await call<ImportedVehicles>('vehicles', options);
-      await readDescriptions(session.fleet);
-      setResult({ imported });
-    } catch (problem) {
-      setResult({ problem });
-    }
-    // The corrected file has the same name, and must count as a new choice.
-    input.value = '';
+  const [done, setDone] = useState('');
+  const [error, setError] = useState('');
+  const labels = Object.fromEntries(COLUMNS.map((name) => [name, t(`about.${name}`)]));
+  const counted = ({ added, changed, unchanged }: ImportedVehicles) =>
+    t('file.counts', { added, changed, unchanged });
+  const summary = (trial: ImportedVehicles) => {
+    const all = trial.added + trial.changed + trial.unchanged;
+    return `${counted(trial)} ${t('file.known', { count: trial.known_devices ?? 0, all })}`;
   };
-  // Spreadsheets expect semicolons where numbers have a decimal comma.
-  const separator = language === 'en' ? 'comma' : 'semicolon';
-  const exportFile = () =>
-    download(`vehicles.csv?separator=${separator}`).then(
-      (file) => save(file, 'vehicles.csv'),
-      (problem: unknown) => setResult({ problem }),
-    );
+  const finish = async (result: ImportedVehicles) => {
+    await readDescriptions(session.fleet);
+    setDone(`${t('table.imported')} ${counted(result)}`);
+  };
+  const exportFile = () => {
+    setError('');
+    saveVehicles(labels, locale).catch((problem: unknown) => setError(messageOf(problem)));
+  };
   return (
     <div className="details">
       <BackTitle href={link('fleet')} back={t('fleet.back')} title={t('table.title')} />
-      <p>
-        <button type="button" onClick={() => void exportFile()}>
-          <Icon name="download" size={18} /> {t('table.export')}
-        </button>
-      </p>
       {mayImport && (
         <>
           <p>{t('table.how')}</p>
-          <pre>{'device,name,plate,group\nvan-7,Van 7,ABC-123,North'}</pre>
-          <p className="quiet">{t('table.rule')}</p>
-          <label className="field">
-            {t('table.import')}
-            <input
-              type="file"
-              accept=".csv,.tsv,.txt"
-              onChange={({ target }) => void importFile(target)}
-            />
-          </label>
+          <FileImport path="vehicles" labels={labels} summary={summary} onDone={finish}>
+            <p className="quiet">{t('table.rule')}</p>
+          </FileImport>
         </>
       )}
-      {result === 'busy' ? (
-        <progress aria-label={t('loading')} />
-      ) : (
-        result && <Outcome {...result} />
-      )}
+      <button type="button" onClick={exportFile}>
+        <Icon name="download" size={18} /> {t('table.export')}
+      </button>
+      <p role="status">{done}</p>
+      <ErrorText text={error} />
     </div>
   );
 }
 
-function Outcome(result: Result) {
-  const { t } = useWords();
-  if ('imported' in result) {
-    const { ignored_columns: ignored, ...counts } = result.imported;
-    return (
-      <p role="status">
-        {t('table.imported', counts)}
-        {ignored.length > 0 && ` ${t('table.ignored', { names: ignored.join(', ') })}`}
-      </p>
-    );
-  }
-  const { problem } = result;
-  const lines = problem instanceof Refused ? mistakesInWords(problem.document, t) : [];
-  return (
-    <>
-      <ErrorText text={t(lines.length ? 'table.refused' : 'table.failed')} />
-      {!lines.length && <NodeWords texts={[messageOf(problem)]} />}
-      <ul className="lines">
-        {lines.map((line, at) => (
-          <li key={at}>{line}</li>
-        ))}
-      </ul>
-    </>
+/** Saves the file of the node with `labels` as its titles. The import reads these, too. */
+async function saveVehicles(labels: Record<string, string>, locale: string): Promise<void> {
+  const { separator } = csvMarksOf(locale);
+  const file = await download(
+    `vehicles.csv?separator=${separator === ',' ? 'comma' : 'semicolon'}`,
   );
+  const text = (await file.text()).replace(/^.*\r\n/, (header) => {
+    const names = header.trim().split(separator);
+    return csvLines([names.map((name) => labels[name] ?? name)], locale);
+  });
+  save(new Blob([text], { type: 'text/csv' }), 'vehicles.csv');
 }

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest';
 import type { DescribedVehicle, Device } from '../api/types';
 import { Fleet, search } from '../fleet/fleet';
 import { translator } from '../i18n/text';
-import { mistakesInWords } from './mistakes';
+import { mistakeInWords } from '../files/mistakes';
 
 const DESCRIPTIONS = new Map<string, DescribedVehicle>([
   ['a', { device: 'a', name: 'Van 10', plate: 'ABC-123', group: 'North' }],
@@ -39,9 +39,9 @@ it('vehicles are sorted and found by their descriptions, also before their first
 });
 
 it('the mistakes of a file are said in the language of the user', () => {
-  const mistakes = [{ line: 1200, column: 'device', value: 'a', code: 'repeated', first_line: 2 }];
-  expect(mistakesInWords({ mistakes, mistake_count: 3 }, translator('de'))).toEqual([
-    'Zeile 1200, Spalte device: „a“ steht schon in Zeile 2.',
-    'Es gibt 2 weitere Fehler.',
-  ]);
+  const mistake = { line: 1200, column: 'device', value: 'a', detail: 'new', first_line: 2 };
+  const said = (code: string) =>
+    mistakeInWords({ ...mistake, code }, { device: 'Gerät' }, translator('de'));
+  expect(said('repeated')).toBe('Zeile 1200, Spalte Gerät: „a“ steht schon in Zeile 2.');
+  expect(said('later')).toBe('new');
 });

@@ -38,7 +38,10 @@ pub struct WrongChoice {
 
 fn wrong(parameter: &'static str, expected: impl Into<String>) -> WrongChoice {
     let expected = expected.into();
-    WrongChoice { parameter, expected }
+    WrongChoice {
+        parameter,
+        expected,
+    }
 }
 
 impl FileChoices {
@@ -63,7 +66,11 @@ impl FileChoices {
             columns: (parameter("columns").map(|text| columns(kind, text))).transpose()?,
             ..FileChoices::default()
         };
-        for (name, choice) in [("skip", RowChoice::Skip), ("keep", RowChoice::Keep), ("correct", RowChoice::Correct)] {
+        for (name, choice) in [
+            ("skip", RowChoice::Skip),
+            ("keep", RowChoice::Keep),
+            ("correct", RowChoice::Correct),
+        ] {
             for entry in parameter(name).unwrap_or_default().split_terminator(',') {
                 let former = if let Ok(line) = entry.parse() {
                     choices.by_line.insert(line, choice)
@@ -83,7 +90,10 @@ impl FileChoices {
 
     /// The choice for a line, or else that for all lines with this doubt.
     pub fn for_row(&self, line: usize, doubt: &str) -> Option<RowChoice> {
-        self.by_line.get(&line).or(self.by_doubt.get(doubt)).copied()
+        self.by_line
+            .get(&line)
+            .or(self.by_doubt.get(doubt))
+            .copied()
     }
 }
 

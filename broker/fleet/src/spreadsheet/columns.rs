@@ -55,9 +55,10 @@ impl FileKind {
         }
         let label = self.labels.and_then(|prefix| key_of(prefix, title));
         let title = plain(title);
-let is_words = title.chars().all(char::is_alphabetic);
+        let is_words = title.chars().all(char::is_alphabetic);
         let fits = |known: &str| {
-            known == title || (known.strip_prefix('*')).is_some_and(|part| is_words && title.contains(part))
+            known == title
+                || (known.strip_prefix('*')).is_some_and(|part| is_words && title.contains(part))
         };
         let certain = self.columns.iter().find(|column| {
             label == Some(column.name) || column.certain.split_whitespace().any(fits)
@@ -99,9 +100,13 @@ let is_words = title.chars().all(char::is_alphabetic);
     ) -> Option<impl Ord + Copy + use<>> {
         let merits = match chosen {
             None => {
-let is_certain = |title| matches!(self.meaning(title), Some((_, None)));
-(self.is_header(row), row.width() > 1, row.cells.iter().any(is_certain))
-},
+                let is_certain = |title| matches!(self.meaning(title), Some((_, None)));
+                (
+                    self.is_header(row),
+                    row.width() > 1,
+                    row.cells.iter().any(is_certain),
+                )
+            }
             Some(line) if line == 0 || line == row.line => (false, false, false),
             Some(_) => return None,
         };

@@ -54,7 +54,11 @@ fn records(text: &str, separator: u8, mut line: usize) -> impl Iterator<Item = S
         (begins, line) = (ends, line + source.matches('\n').count());
         let has_lines = cells.as_slice().contains('\n');
         let has_open_quote = has_lines && source.matches('"').count() % 2 == 1;
-        Some(SheetRow { line: first, cells, has_open_quote })
+        Some(SheetRow {
+            line: first,
+            cells,
+            has_open_quote,
+        })
     })
     .filter(|row| row.width() > 0)
 }

@@ -112,12 +112,17 @@ fn is_usual(before: &str, letter: char, after: &str) -> bool {
             !(follows_letter && precedes_letter)
         }
         '£' | '½' | '¼' | '¾' => !is_in_word,
-        'º' | 'ª' | '²' | '³' => !is_in_word || (matches!(before, "n" | "m") && !precedes_letter),
-        'á' | 'â' | 'ä' | 'å' | 'ç' | 'é' | 'ë' | 'í' | 'î' | 'ó' | 'ô' | 'ö' | 'ú' | 'ü' | 'ß' => is_in_word,
+        'º' | 'ª' | '²' | '³' => {
+            !is_in_word || (matches!(before, "n" | "m") && !precedes_letter)
+        }
+        'á' | 'â' | 'ä' | 'å' | 'ç' | 'é' | 'ë' | 'í' | 'î' | 'ó' | 'ô' | 'ö' | 'ú' | 'ü' | 'ß' => {
+            is_in_word
+        }
         'à' => is_in_word || (before.is_empty() && after.is_empty()),
         'ñ' => after.starts_with(is_vowel),
         'ã' | 'õ' => is_before(&["o", "es"]),
-        'æ' | 'ø' => !before.ends_with(is_vowel) && after.starts_with(is_consonant),
+        'æ' => !before.ends_with(is_vowel) && after.starts_with(is_consonant),
+        'ø' => is_in_word && !before.ends_with(is_vowel) && !after.starts_with(is_vowel),
         'è' | 'ê' => {
             let ending = after.trim_start_matches(is_consonant);
             matches!(after, "s" | "t" | "que")

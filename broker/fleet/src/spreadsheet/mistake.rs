@@ -91,7 +91,13 @@ impl LineMistake {
             (_, Some(column)) => format!("line {line}: {column} {value:?} {fault}"),
             (_, None) => format!("line {line} {fault}"),
         };
-        LineMistake { line, column, value, detail, fault: json!(fault) }
+        LineMistake {
+            line,
+            column,
+            value,
+            detail,
+            fault: json!(fault),
+        }
     }
 }
 

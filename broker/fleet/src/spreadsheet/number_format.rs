@@ -15,7 +15,9 @@ const EXACT_MAX: f64 = 1e15;
 pub(super) enum NumberFormat {
     #[default]
     General,
-    Padded { digits: u8 },
+    Padded {
+        digits: u8,
+    },
     Day,
 }
 
@@ -48,7 +50,12 @@ impl NumberFormat {
         let unquoted = String::from_iter(code.split('"').step_by(2)).to_lowercase();
         match u8::try_from(code.len()) {
             Ok(digits) if code.bytes().all(|byte| byte == b'0') => Self::Padded { digits },
-            _ if ["yy", "dd", "mmm"].iter().any(|part| unquoted.contains(part)) => Self::Day,
+            _ if ["yy", "dd", "mmm"]
+                .iter()
+                .any(|part| unquoted.contains(part)) =>
+            {
+                Self::Day
+            }
             _ => Self::General,
         }
     }

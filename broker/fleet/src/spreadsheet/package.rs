@@ -27,7 +27,10 @@ pub(super) struct WorkbookPackage<'a> {
 
 impl<'a> WorkbookPackage<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        WorkbookPackage { bytes, bytes_left: UNPACKED_MIB_MAX << 20 }
+        WorkbookPackage {
+            bytes,
+            bytes_left: UNPACKED_MIB_MAX << 20,
+        }
     }
 
     /// Counts memory against the limit.
@@ -43,7 +46,11 @@ impl<'a> WorkbookPackage<'a> {
         let archive = ZipArchive::from_slice(self.bytes).map_err(FileFault::unreadable)?;
         for record in archive.entries().take(PARTS_MAX) {
             let record = record.map_err(FileFault::unreadable)?;
-            if !record.file_path().as_ref().eq_ignore_ascii_case(path.as_bytes()) {
+            if !record
+                .file_path()
+                .as_ref()
+                .eq_ignore_ascii_case(path.as_bytes())
+            {
                 continue;
             }
             let size = record.uncompressed_size_hint();

@@ -80,7 +80,10 @@ impl FilePreview {
                 cell => shortened(cell),
             };
             let cells = self.columns.iter().enumerate().map(shown).collect();
-            self.rows.push(PreviewRow { line: row.line, cells });
+            self.rows.push(PreviewRow {
+                line: row.line,
+                cells,
+            });
         }
     }
 

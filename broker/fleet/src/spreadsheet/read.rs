@@ -41,7 +41,9 @@ impl Spreadsheet {
         let mut file = Spreadsheet::default();
         let read = match bytes {
             [b'P', b'K', 3, 4, ..] => file.read_workbook(bytes, kind, choices),
-            [0xd0, 0xcf, 0x11, 0xe0, ..] => Err(FileFault::unreadable("it is XLS, or has a password")),
+            [0xd0, 0xcf, 0x11, 0xe0, ..] => {
+                Err(FileFault::unreadable("it is XLS, or has a password"))
+            }
             _ => {
                 file.read_text(bytes, kind, choices);
                 Ok(())
@@ -72,7 +74,12 @@ impl Spreadsheet {
     }
 
     /// Reads the chosen sheet, or the only one with a header, or the only one with rows.
-    fn read_workbook(&mut self, bytes: &[u8], kind: &FileKind, choices: &FileChoices) -> Result<(), FileFault> {
+    fn read_workbook(
+        &mut self,
+        bytes: &[u8],
+        kind: &FileKind,
+        choices: &FileChoices,
+    ) -> Result<(), FileFault> {
         let mut workbook = Workbook::open(bytes)?;
         let (sheets, mut tables) = (workbook.sheet_names(), Vec::new());
         self.preview.sheets.clone_from(&sheets);
@@ -82,7 +89,8 @@ impl Spreadsheet {
             }
             let mut rows = workbook.rows(at, kind.read_rows_max())?;
             let top = rows.iter().take(TITLE_LINES_MAX).enumerate();
-            let ranks = top.filter_map(|(at, row)| Some((kind.header_rank(row, choices.header)?, at)));
+            let ranks =
+                top.filter_map(|(at, row)| Some((kind.header_rank(row, choices.header)?, at)));
             if let Some((_, first)) = ranks.max() {
                 tables.push((name.clone(), rows.split_off(first)));
             }
@@ -90,7 +98,12 @@ impl Spreadsheet {
         if tables.iter().any(|(_, rows)| kind.is_header(&rows[0])) {
             tables.retain(|(_, rows)| kind.is_header(&rows[0]));
         }
-        if tables.len() > 1 || choices.sheet.as_ref().is_some_and(|name| !sheets.contains(name)) {
+        if tables.len() > 1
+            || choices
+                .sheet
+                .as_ref()
+                .is_some_and(|name| !sheets.contains(name))
+        {
             return Err(FileFault::UnclearSheet { sheets });
         }
         if let Some((name, rows)) = tables.pop() {
@@ -132,7 +145,13 @@ impl Spreadsheet {
         }
     }
 
-    fn read_header(&mut self, header: &SheetRow, width: usize, kind: &FileKind, choices: &FileChoices) {
+    fn read_header(
+        &mut self,
+        header: &SheetRow,
+        width: usize,
+        kind: &FileKind,
+        choices: &FileChoices,
+    ) {
         let (preview, line, needed) = (&mut self.preview, header.line, kind.columns[0].name);
         let ColumnMeanings { names, rivals } = kind.meanings(header);
         // Without a known title, the first row may as well be data.
@@ -153,7 +172,9 @@ impl Spreadsheet {
                 let fault = FileFault::RepeatedColumn { known, columns };
                 preview.refuse(line, Some((preview.columns[taken], &title(rival))), fault);
             }
-            if kind.is_strict && let Some(title) = preview.ignored().into_iter().next() {
+            if kind.is_strict
+                && let Some(title) = preview.ignored().into_iter().next()
+            {
                 preview.refuse(line, None, FileFault::UnknownColumn { title, columns });
             }
         }

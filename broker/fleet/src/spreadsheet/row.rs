@@ -43,4 +43,3 @@ pub fn without_marks(cell: &str) -> &str {
 pub fn is_like_formula(text: &str) -> bool {
     text.trim_start_matches('\'').starts_with(FORMULA_STARTS)
 }
-

@@ -135,14 +135,21 @@ impl<'a> Workbook<'a> {
     }
 
     /// The first `rows_max` rows that are not empty, of the sheet with this index.
-    pub(super) fn rows(&mut self, sheet: usize, rows_max: usize) -> Result<Vec<SheetRow>, FileFault> {
+    pub(super) fn rows(
+        &mut self,
+        sheet: usize,
+        rows_max: usize,
+    ) -> Result<Vec<SheetRow>, FileFault> {
         let (mut rows, mut row, mut cell) = (Vec::new(), SheetRow::default(), OpenCell::default());
         let mut line = 0_usize;
         walk(&self.package.part(&self.sheets[sheet].path)?, |step| {
             match step {
                 XmlStep::Open(b"row", element) => {
                     line = (attribute(element, "r")?.parse()).unwrap_or(line.saturating_add(1));
-                    row = SheetRow { line, ..SheetRow::default() };
+                    row = SheetRow {
+                        line,
+                        ..SheetRow::default()
+                    };
                 }
                 XmlStep::Open(b"c", element) => {
                     cell = OpenCell {

@@ -66,7 +66,8 @@ export const en = {
   'access.token.copied': 'The token is copied.',
   'access.token.notCopied': 'The browser did not copy it. The token is selected: copy it yourself.',
   'access.tenants': 'Tenants',
-  'access.tenants.about': 'Each tenant sees only its own regions, vehicles, fences and users.',
+  'access.tenants.about':
+    'Each tenant sees its own regions, vehicles, fences and users. It also sees your fences that name one of its regions, or no region at all.',
   'access.tenants.new': 'New tenant',
   'access.tenants.removal': 'Its name and its regions can never be used again.',
   tenant: 'Tenant',
@@ -80,7 +81,7 @@ export const en = {
   'tenant.suspended': 'Suspended',
   'tenant.suspend': 'Suspend: refuse its devices and users',
   'tenant.providerOnly': 'Only the provider sees this page.',
-  'tenant.warning': 'The settings of the node weaken the separation of tenants.',
+  'tenant.warning': 'The separation of tenants has gaps.',
   'usage.title': 'Usage',
   'usage.of': 'Usage of {name}',
   'usage.about': 'Days are in UTC. Devices: the highest number.',
@@ -89,6 +90,12 @@ export const en = {
   'usage.bytes_received': 'Data from clients',
   'usage.messages_sent': 'Messages to clients',
   'usage.bytes_sent': 'Data to clients',
+  'tenant.sharedFences':
+    'Each tenant sees {count} {count|fence|fences} of yours without regions. To hide a fence, give it regions.',
+  'access.passwordLength': 'With a role, a new password needs at least {count} characters.',
+  'access.hash': 'Hash of the password',
+  'access.import':
+    'A new user without a role is a device. A password in the file ends the connections of an existing user; an empty cell keeps the password.',
 };
 
 export const de: typeof en = {
@@ -160,7 +167,7 @@ export const de: typeof en = {
     'Der Browser hat es nicht kopiert. Das Token ist markiert: Kopieren Sie es selbst.',
   'access.tenants': 'Mandanten',
   'access.tenants.about':
-    'Jeder Mandant sieht nur seine eigenen Regionen, Fahrzeuge, Zonen und Benutzer.',
+    'Jeder Mandant sieht seine eigenen Regionen, Fahrzeuge, Zonen und Benutzer. Er sieht auch Ihre Zonen, die eine seiner Regionen oder gar keine Region nennen.',
   'access.tenants.new': 'Neuer Mandant',
   'access.tenants.removal': 'Sein Name und seine Regionen können nie wieder verwendet werden.',
   tenant: 'Mandant',
@@ -175,7 +182,7 @@ export const de: typeof en = {
   'tenant.suspended': 'Gesperrt',
   'tenant.suspend': 'Sperren: seine Geräte und Benutzer abweisen',
   'tenant.providerOnly': 'Nur der Anbieter sieht diese Seite.',
-  'tenant.warning': 'Die Einstellungen des Knotens schwächen die Trennung der Mandanten.',
+  'tenant.warning': 'Die Trennung der Mandanten hat Lücken.',
   'usage.title': 'Nutzung',
   'usage.of': 'Nutzung von {name}',
   'usage.about': 'Die Tage gelten in UTC. Geräte: die höchste Anzahl.',
@@ -184,6 +191,12 @@ export const de: typeof en = {
   'usage.bytes_received': 'Daten von Clients',
   'usage.messages_sent': 'Nachrichten an Clients',
   'usage.bytes_sent': 'Daten an Clients',
+  'tenant.sharedFences':
+    'Jeder Mandant sieht {count} {count|Zone|Zonen} von Ihnen ohne Regionen. Um eine Zone zu verbergen, geben Sie ihr Regionen.',
+  'access.passwordLength': 'Mit einer Rolle braucht ein neues Passwort mindestens {count} Zeichen.',
+  'access.hash': 'Hash des Passworts',
+  'access.import':
+    'Ein neuer Benutzer ohne Rolle ist ein Gerät. Ein Passwort in der Datei beendet die Verbindungen eines bestehenden Benutzers; eine leere Zelle behält das Passwort.',
 };
 
 export const es: typeof en = {
@@ -254,7 +267,7 @@ export const es: typeof en = {
     'El navegador no lo ha copiado. El token está seleccionado: cópielo usted.',
   'access.tenants': 'Organizaciones',
   'access.tenants.about':
-    'Cada organización ve solo sus propias regiones, vehículos, zonas y usuarios.',
+    'Cada organización ve sus propias regiones, vehículos, zonas y usuarios. También ve las zonas del proveedor que indican una de sus regiones, o ninguna región.',
   'access.tenants.new': 'Nueva organización',
   'access.tenants.removal': 'Su nombre y sus regiones no podrán volver a usarse.',
   tenant: 'Organización',
@@ -268,7 +281,7 @@ export const es: typeof en = {
   'tenant.suspended': 'Suspendida',
   'tenant.suspend': 'Suspender: rechazar sus dispositivos y usuarios',
   'tenant.providerOnly': 'Solo el proveedor ve esta página.',
-  'tenant.warning': 'La configuración del nodo debilita la separación de las organizaciones.',
+  'tenant.warning': 'La separación de las organizaciones no es completa.',
   'usage.title': 'Consumo',
   'usage.of': 'Consumo de {name}',
   'usage.about': 'Los días son en UTC. Dispositivos: el número más alto.',
@@ -277,6 +290,12 @@ export const es: typeof en = {
   'usage.bytes_received': 'Datos de clientes',
   'usage.messages_sent': 'Mensajes a clientes',
   'usage.bytes_sent': 'Datos a clientes',
+  'tenant.sharedFences':
+    'Cada organización ve {count} {count|zona|zonas} del proveedor sin regiones. Para ocultar una zona, asígnele regiones.',
+  'access.passwordLength': 'Con un rol, una contraseña nueva necesita al menos {count} caracteres.',
+  'access.hash': 'Hash de la contraseña',
+  'access.import':
+    'Un usuario nuevo sin rol es un dispositivo. Una contraseña en el archivo cierra las conexiones de un usuario existente; una celda vacía conserva la contraseña.',
 };
 
 export const fr: typeof en = {
@@ -347,7 +366,7 @@ export const fr: typeof en = {
     'Le navigateur ne l’a pas copié. Le jeton est sélectionné : copiez-le vous-même.',
   'access.tenants': 'Organisations',
   'access.tenants.about':
-    'Chaque organisation ne voit que ses propres régions, véhicules, zones et utilisateurs.',
+    'Chaque organisation voit ses propres régions, véhicules, zones et utilisateurs. Elle voit aussi vos zones qui nomment une de ses régions, ou aucune région.',
   'access.tenants.new': 'Nouvelle organisation',
   'access.tenants.removal': 'Son nom et ses régions ne pourront plus jamais être utilisés.',
   tenant: 'Organisation',
@@ -362,7 +381,7 @@ export const fr: typeof en = {
   'tenant.suspended': 'Suspendue',
   'tenant.suspend': 'Suspendre\u00a0: refuser ses appareils et ses utilisateurs',
   'tenant.providerOnly': 'Seul le fournisseur voit cette page.',
-  'tenant.warning': 'Les réglages du nœud affaiblissent la séparation des organisations.',
+  'tenant.warning': 'La séparation des organisations est incomplète.',
   'usage.title': 'Consommation',
   'usage.of': 'Consommation de {name}',
   'usage.about': 'Les jours sont en UTC. Appareils\u00a0: le nombre le plus élevé.',
@@ -371,4 +390,11 @@ export const fr: typeof en = {
   'usage.bytes_received': 'Données des clients',
   'usage.messages_sent': 'Messages aux clients',
   'usage.bytes_sent': 'Données aux clients',
+  'tenant.sharedFences':
+    'Chaque organisation voit {count} {count|zone|zones} du fournisseur sans régions. Pour masquer une zone, donnez-lui des régions.',
+  'access.passwordLength':
+    'Avec un rôle, un nouveau mot de passe doit avoir au moins {count} caractères.',
+  'access.hash': 'Hachage du mot de passe',
+  'access.import':
+    'Un nouvel utilisateur sans rôle est un appareil. Un mot de passe dans le fichier ferme les connexions d’un utilisateur existant ; une cellule vide conserve le mot de passe.',
 };

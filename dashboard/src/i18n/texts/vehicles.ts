@@ -1,4 +1,4 @@
-// The texts of the descriptions of vehicles and their import.
+// The texts of the descriptions of vehicles.
 
 export const en = {
   'about.name': 'Name',
@@ -31,35 +31,6 @@ export const en = {
   'group.add': 'Add a group',
   'group.only': 'Only these groups:',
   'group.remove': 'Remove the group {group}',
-  'table.title': 'Import and export',
-  'table.export': 'Export all as CSV',
-  'table.import': 'Import a CSV file',
-  'table.how':
-    'Save your table as CSV. It needs the column “device”, with the id that each tracker sends. It may also have name, plate, group, driver, icon, notes and region.',
-  'table.rule':
-    'Vehicles and columns that the file lacks stay as they are. An empty cell removes a value.',
-  'table.imported':
-    'The file is imported. New: {added}, changed: {changed}, unchanged: {unchanged}.',
-  'table.ignored': 'These columns were ignored: {names}.',
-  'table.refused': 'Nothing was imported. Correct these lines, and choose the file again.',
-  'table.failed': 'The node has not completed the request.',
-  'table.line': 'Line {line}: {fault}',
-  'table.cell': 'Line {line}, column {column}: {fault}',
-  'table.more': 'There {count|is|are} {count} more {count|mistake|mistakes}.',
-  'fault.empty': 'The cell is empty.',
-  'fault.too_long': 'The text has more than {max} characters.',
-  'fault.control_character': 'The text has a line break or a control character.',
-  'fault.topic_character': '“{value}” must not contain /, + or #.',
-  'fault.rounded_number':
-    'The spreadsheet has rounded a long number to {value}. Format the column as text, and enter the number again.',
-  'fault.unknown_icon': '“{value}” is none of the icons {icons}.',
-  'fault.repeated': '“{value}” is in line {first} already.',
-  'fault.other_region':
-    '“{value}” is not in one of your regions. A device that has sent nothing yet needs the column region.',
-  'fault.too_many_cells': 'The line has more cells than the header.',
-  'fault.open_quote': 'A quotation mark is never closed.',
-  'fault.repeated_column': '“{value}” is the second column with this meaning.',
-  'fault.no_header': 'The file needs a header with the column “device”.',
 };
 
 export const de: typeof en = {
@@ -94,36 +65,6 @@ export const de: typeof en = {
   'group.add': 'Gruppe hinzufügen',
   'group.only': 'Nur diese Gruppen:',
   'group.remove': 'Gruppe {group} entfernen',
-  'table.title': 'Import und Export',
-  'table.export': 'Alle als CSV exportieren',
-  'table.import': 'CSV-Datei importieren',
-  'table.how':
-    'Speichern Sie Ihre Tabelle als CSV. Sie braucht die Spalte „device“ mit der Kennung, die jeder Tracker sendet. Sie kann auch name, plate, group, driver, icon, notes und region haben.',
-  'table.rule':
-    'Fahrzeuge und Spalten, die in der Datei fehlen, bleiben unverändert. Eine leere Zelle entfernt einen Wert.',
-  'table.imported':
-    'Die Datei ist importiert. Neu: {added}, geändert: {changed}, unverändert: {unchanged}.',
-  'table.ignored': 'Diese Spalten wurden übergangen: {names}.',
-  'table.refused':
-    'Nichts wurde importiert. Korrigieren Sie diese Zeilen und wählen Sie die Datei erneut.',
-  'table.failed': 'Der Knoten hat die Anfrage nicht abgeschlossen.',
-  'table.line': 'Zeile {line}: {fault}',
-  'table.cell': 'Zeile {line}, Spalte {column}: {fault}',
-  'table.more': 'Es gibt {count} {count|weiteren|weitere} Fehler.',
-  'fault.empty': 'Die Zelle ist leer.',
-  'fault.too_long': 'Der Text hat mehr als {max} Zeichen.',
-  'fault.control_character': 'Der Text hat einen Zeilenumbruch oder ein Steuerzeichen.',
-  'fault.topic_character': '„{value}“ darf weder / noch + noch # enthalten.',
-  'fault.rounded_number':
-    'Die Tabellenkalkulation hat eine lange Zahl auf {value} gerundet. Formatieren Sie die Spalte als Text und geben Sie die Zahl neu ein.',
-  'fault.unknown_icon': '„{value}“ ist keines der Symbole {icons}.',
-  'fault.repeated': '„{value}“ steht schon in Zeile {first}.',
-  'fault.other_region':
-    '„{value}“ ist in keiner Ihrer Regionen. Ein Gerät, das noch nichts gesendet hat, braucht die Spalte region.',
-  'fault.too_many_cells': 'Die Zeile hat mehr Zellen als die Kopfzeile.',
-  'fault.open_quote': 'Ein Anführungszeichen wird nicht geschlossen.',
-  'fault.repeated_column': '„{value}“ ist die zweite Spalte mit dieser Bedeutung.',
-  'fault.no_header': 'Die Datei braucht eine Kopfzeile mit der Spalte „device“.',
 };
 
 export const es: typeof en = {
@@ -158,35 +99,6 @@ export const es: typeof en = {
   'group.add': 'Añadir un grupo',
   'group.only': 'Solo estos grupos:',
   'group.remove': 'Quitar el grupo {group}',
-  'table.title': 'Importar y exportar',
-  'table.export': 'Exportar todo como CSV',
-  'table.import': 'Importar un archivo CSV',
-  'table.how':
-    'Guarde su tabla como CSV. Necesita la columna «device», con el id que envía cada localizador. También puede tener name, plate, group, driver, icon, notes y region.',
-  'table.rule':
-    'Los vehículos y las columnas que faltan en el archivo no cambian. Una celda vacía quita un valor.',
-  'table.imported':
-    'El archivo se ha importado. Nuevos: {added}, cambiados: {changed}, sin cambios: {unchanged}.',
-  'table.ignored': 'Se han ignorado estas columnas: {names}.',
-  'table.refused': 'No se ha importado nada. Corrija estas líneas y vuelva a elegir el archivo.',
-  'table.failed': 'El nodo no ha completado la solicitud.',
-  'table.line': 'Línea {line}: {fault}',
-  'table.cell': 'Línea {line}, columna {column}: {fault}',
-  'table.more': 'Hay {count} {count|error|errores} más.',
-  'fault.empty': 'La celda está vacía.',
-  'fault.too_long': 'El texto tiene más de {max} caracteres.',
-  'fault.control_character': 'El texto tiene un salto de línea o un carácter de control.',
-  'fault.topic_character': '«{value}» no puede contener /, + ni #.',
-  'fault.rounded_number':
-    'La hoja de cálculo ha redondeado un número largo a {value}. Dé formato de texto a la columna y vuelva a escribir el número.',
-  'fault.unknown_icon': '«{value}» no es ninguno de los iconos {icons}.',
-  'fault.repeated': '«{value}» ya está en la línea {first}.',
-  'fault.other_region':
-    '«{value}» no está en ninguna de sus regiones. Un dispositivo que aún no ha enviado nada necesita la columna region.',
-  'fault.too_many_cells': 'La línea tiene más celdas que el encabezado.',
-  'fault.open_quote': 'Unas comillas no se cierran.',
-  'fault.repeated_column': '«{value}» es la segunda columna con este significado.',
-  'fault.no_header': 'El archivo necesita un encabezado con la columna «device».',
 };
 
 export const fr: typeof en = {
@@ -221,34 +133,4 @@ export const fr: typeof en = {
   'group.add': 'Ajouter un groupe',
   'group.only': 'Seulement ces groupes\u00a0:',
   'group.remove': 'Retirer le groupe {group}',
-  'table.title': 'Importer et exporter',
-  'table.export': 'Tout exporter en CSV',
-  'table.import': 'Importer un fichier CSV',
-  'table.how':
-    'Enregistrez votre tableau en CSV. Il lui faut la colonne «\u00a0device\u00a0», avec l’identifiant qu’envoie chaque traceur. Il peut aussi avoir name, plate, group, driver, icon, notes et region.',
-  'table.rule':
-    'Les véhicules et les colonnes absents du fichier ne changent pas. Une cellule vide supprime une valeur.',
-  'table.imported':
-    'Le fichier est importé. Nouveaux\u00a0: {added}, modifiés\u00a0: {changed}, inchangés\u00a0: {unchanged}.',
-  'table.ignored': 'Ces colonnes ont été ignorées\u00a0: {names}.',
-  'table.refused':
-    'Rien n’a été importé. Corrigez ces lignes, puis choisissez de nouveau le fichier.',
-  'table.failed': 'Le nœud n’a pas terminé la demande.',
-  'table.line': 'Ligne {line}\u00a0: {fault}',
-  'table.cell': 'Ligne {line}, colonne {column}\u00a0: {fault}',
-  'table.more': 'Il y a encore {count} {count|erreur|erreurs}.',
-  'fault.empty': 'La cellule est vide.',
-  'fault.too_long': 'Le texte a plus de {max} caractères.',
-  'fault.control_character': 'Le texte contient un saut de ligne ou un caractère de contrôle.',
-  'fault.topic_character': '«\u00a0{value}\u00a0» ne doit contenir ni /, ni +, ni #.',
-  'fault.rounded_number':
-    'Le tableur a arrondi un long nombre à {value}. Mettez la colonne au format texte, puis saisissez de nouveau le nombre.',
-  'fault.unknown_icon': '«\u00a0{value}\u00a0» n’est aucune des icônes {icons}.',
-  'fault.repeated': '«\u00a0{value}\u00a0» figure déjà à la ligne {first}.',
-  'fault.other_region':
-    '«\u00a0{value}\u00a0» n’est dans aucune de vos régions. Un appareil qui n’a encore rien envoyé a besoin de la colonne region.',
-  'fault.too_many_cells': 'La ligne a plus de cellules que l’en-tête.',
-  'fault.open_quote': 'Un guillemet n’est pas fermé.',
-  'fault.repeated_column': '«\u00a0{value}\u00a0» est la deuxième colonne qui a ce sens.',
-  'fault.no_header': 'Il faut au fichier un en-tête avec la colonne «\u00a0device\u00a0».',
 };
