@@ -95,7 +95,7 @@ pub(crate) fn guarded() -> Routes {
         "accounts": accounts::users::list, accounts::users::get, accounts::users::put;
         "accounts": accounts::users::remove, accounts::import::import;
         "accounts": accounts::rules::list, accounts::rules::get, accounts::rules::put;
-        "accounts": accounts::rules::remove;
+        "accounts": accounts::rules::remove, accounts::user_file::import;
         "accounts": accounts::tokens::list, accounts::tokens::add, accounts::tokens::remove;
         "tenants": tenants::routes::list, tenants::routes::get, tenants::routes::put;
         "tenants": tenants::routes::remove, tenants::usage::get, tenants::usage::export;

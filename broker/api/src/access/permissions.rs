@@ -149,6 +149,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("post",   "/api/v1/reload", OPERATOR, "files.reload", PROVIDER),
     ("get",    "/api/v1/audit", OPERATOR, "", ALL),
     ("get",    "/api/v1/users", ADMIN, "", ALL),
+    ("post",   "/api/v1/users", ADMIN, "account.import", ALL),
     ("get",    "/api/v1/users/{name}", ADMIN, "", ALL),
     ("put",    "/api/v1/users/{name}", ADMIN, "user.put", ALL),
     ("delete", "/api/v1/users/{name}", ADMIN, "user.remove", ALL),
