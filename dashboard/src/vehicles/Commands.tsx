@@ -2,7 +2,7 @@
 
 import { type FormEvent, useId, useState } from 'react';
 
-import { call } from '../api/client';
+import { Refused, call, segment } from '../api/client';
 import { useRead } from '../api/queries';
 import type { Command, Page } from '../api/types';
 import { useMay } from '../api/user';
@@ -22,6 +22,7 @@ const MARKS: Record<Command['state'], IconName> = {
   delivered: 'next',
   answered: 'good',
   expired: 'warning',
+  withdrawn: 'close',
 };
 
 /** Asks for the commands while their section is open. */
@@ -31,7 +32,7 @@ export function Commands({ vehicle }: { vehicle: Named }) {
   return (
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>{t('command.title')}</summary>
-      {isOpen && <OpenCommands path={pathOf(vehicle, 'commands')} />}
+      {isOpen && <OpenCommands vehicle={vehicle} />}
     </details>
   );
 }
@@ -46,10 +47,13 @@ export function usePolledList<T>(path: string) {
   return { list: data?.data, error, reload };
 }
 
-function OpenCommands({ path }: { path: string }) {
+function OpenCommands({ vehicle }: { vehicle: Named }) {
+  const path = pathOf(vehicle, 'commands');
   const { t } = useWords();
   const maySend = useMay('dispatcher');
   const { list: commands, error, reload } = usePolledList<Command>(path);
+  const withdraw = (id: string) =>
+    call(pathOf(vehicle, `commands/${segment(id)}/withdraw`), { method: 'POST' }).finally(reload);
   const names = [...new Set(commands?.map(({ name }) => name))];
   return (
     <section>
@@ -58,7 +62,7 @@ function OpenCommands({ path }: { path: string }) {
       {commands?.length === 0 && <p className="quiet">{t('command.none')}</p>}
       <ul className="lines commands" aria-live="polite">
         {commands?.map((command) => (
-          <Fate key={command.id} command={command} />
+          <Fate key={command.id} command={command} onWithdraw={maySend ? withdraw : undefined} />
         ))}
       </ul>
     </section>
@@ -147,10 +151,21 @@ export function CommandFields({ names }: Pick<FormProps, 'names'>) {
   );
 }
 
-function Fate({ command }: { command: Command }) {
+interface FateProps {
+  command: Command;
+  /** Without it, the command cannot be withdrawn. */
+  onWithdraw: ((id: string) => Promise<unknown>) | undefined;
+}
+
+function Fate({ command, onWithdraw }: FateProps) {
   const { t, format } = useWords();
+  const [problem, setProblem] = useState<unknown>();
   const { state, by, answer } = command;
-  const time = format.time(command.answered_ts ?? command.delivered_ts ?? command.expires_ts);
+  const isWaiting = state === 'queued' && command.has_session && !command.job;
+  const isTooLate = problem instanceof Refused && problem.status === 409;
+  const time = format.time(
+    command.answered_ts ?? command.delivered_ts ?? command.withdrawn_ts ?? command.expires_ts,
+  );
   const sent = { time: format.time(command.sent_ts), user: by ?? '' };
   return (
     <li>
@@ -165,6 +180,17 @@ function Fate({ command }: { command: Command }) {
         </p>
         {answer && <pre>{answer}</pre>}
         <p className="quiet">{t(by ? 'command.sentBy' : 'command.sent', sent)}</p>
+        {isWaiting && onWithdraw && (
+          <button type="button" onClick={() => void onWithdraw(command.id).catch(setProblem)}>
+            {t('command.withdraw')} <span className="hidden">{command.name}</span>
+          </button>
+        )}
+        {problem !== undefined && state !== 'withdrawn' && (
+          <>
+            <ErrorText text={t(isTooLate ? 'command.tooLate' : 'command.notWithdrawn')} />
+            <NodeWords texts={isTooLate ? [] : [messageOf(problem)]} />
+          </>
+        )}
       </div>
     </li>
   );

@@ -1,21 +1,20 @@
 // Jobs: a form that sends a command to a group or to the vehicles in a fence, and all jobs.
 
-import { type FormEvent, useState } from 'react';
+import { useState } from 'react';
 
 import { call, segment } from '../api/client';
 import type { Job, JobDevice } from '../api/types';
 import { useMay } from '../api/user';
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
-import { Select } from '../notifications/fields';
 import { link } from '../route';
 import { useWords } from '../settings';
 import { BackTitle } from '../ui/BackTitle';
 import { Icon, type IconName } from '../ui/Icon';
-import { ErrorText, NodeWords, messageOf } from '../ui/messages';
+import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
-import { CommandFields, commandIn, usePolledList } from './Commands';
-import { GroupSelect } from './GroupSelect';
+import { usePolledList } from './Commands';
+import { JobForm } from './JobForm';
 
 const DEVICES_SHOWN = 200;
 const DEVICE_STATES = ['waiting', 'queued', 'delivered', 'answered', 'expired', 'unsent'] as const;
@@ -42,71 +41,6 @@ export function Jobs() {
         ))}
       </ul>
     </div>
-  );
-}
-
-function JobForm({ onSent }: { onSent: () => void }) {
-  const { session } = useShared();
-  const { t } = useWords();
-  const fences = useValue(session.fences);
-  const [fence, setFence] = useState('');
-  const [group, setGroup] = useState('');
-  const [isBusy, setBusy] = useState(false);
-  const [error, setError] = useState<{ text: string; cause?: string }>();
-  const send = async (event: FormEvent<HTMLFormElement>) => {
-    event.preventDefault();
-    if (isBusy) return;
-    if (!fence && !group) return setError({ text: t('job.choose') });
-    const form = event.currentTarget;
-    const values = new FormData(form);
-    const body = {
-      ...commandIn(values),
-      target: { ...(fence && { fence }), ...(group && { group }) },
-      include_later: values.has('later'),
-      only_while: values.has('parked') ? ['parked'] : [],
-    };
-    setBusy(true);
-    setError(undefined);
-    try {
-      await call('jobs', { method: 'POST', body });
-      form.reset();
-      setFence('');
-      setGroup('');
-    } catch (problem) {
-      setError({ text: t('command.failed'), cause: messageOf(problem) });
-    }
-    setBusy(false);
-    onSent();
-  };
-  return (
-    <form className="lines" onSubmit={(event) => void send(event)}>
-      <div className="fields">
-        <Select
-          label={t('report.fence')}
-          value={fence}
-          options={[
-            ['', t('job.anywhere')],
-            ...fences.map((one): [string, string] => [idOf(one), nameOf(one)]),
-          ]}
-          onChange={setFence}
-        />
-        <GroupSelect value={group} none={t('group.all')} onChange={setGroup} />
-      </div>
-      <CommandFields names={[]} />
-      {(['later', 'parked'] as const).map((name) => (
-        <label key={name} className="check">
-          <input type="checkbox" name={name} />
-          {t(`job.${name}`)}
-        </label>
-      ))}
-      <p>
-        <button type="submit" className="primary" aria-disabled={isBusy}>
-          {t('command.send')}
-        </button>
-      </p>
-      <ErrorText text={error?.text} />
-      <NodeWords texts={error?.cause ? [error.cause] : []} />
-    </form>
   );
 }
 
@@ -164,9 +98,11 @@ function JobDevices({ path, total }: { path: string; total: number }) {
   return (
     <>
       <ErrorText text={error} />
-      {list?.map(({ device, region, state, command }) => (
+      {list?.map(({ device, name, region, state, waiting_for, command }) => (
         <p key={`${region}/${device}`}>
-          <b>{device}</b> {t(`job.device.${state}`)} {command?.answer && <q>{command.answer}</q>}
+          <b>{name ?? device}</b>{' '}
+          {t(waiting_for ? `job.waits.${waiting_for}` : `job.device.${state}`)}{' '}
+          {command?.answer && <q>{command.answer}</q>}
         </p>
       ))}
       {total > DEVICES_SHOWN && <p className="quiet">{t('job.more', { shown: DEVICES_SHOWN })}</p>}
