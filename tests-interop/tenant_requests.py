@@ -117,7 +117,7 @@ changeCopies getClusterLoad getClusterActivity
 # Tests of their own make these calls.
 ELSEWHERE = """
 followPositions queryGraphql getCustomerView signIn signOut listCriticalAlerts putAlertSeverities
-checkAccess
+checkAccess withdrawCommand
 """.split()
 
 
@@ -126,8 +126,11 @@ def writes() -> dict[str, list[Request]]:
     def link(**members: str) -> Request:
         return "customer-links", {"until": int(time.time() + HOUR_S) * 1000} | members
 
-    def job(**members: Any) -> Request:
-        return "jobs", {"name": "open"} | members
+    def jobs(path: str) -> list[Request]:
+        choices: list[dict[str, Any]] = [
+            {"devices": ["$only"]}, {"devices": ["van"], "regions": ["$region"]},
+            {"target": {"fence": "$id"}}, {"target": {"group": "$only"}}]
+        return [(path, {"name": "open"} | choice) for choice in choices]
 
     def message(topic: str) -> Request:
         return "publish", {"topic": topic, "payload": position(lat=60.0001), "qos": 1,
@@ -156,8 +159,8 @@ def writes() -> dict[str, list[Request]]:
         "sendCommand": with_body(of_device("devices/{}/commands"), {"name": "open"}),
         "addCustomerLink": [link(device="$only"), link(device="van", region="$region"),
                             link(device="van", fence="$id")],
-        "addJob": [job(devices=["$only"]), job(devices=["van"], regions=["$region"]),
-                   job(target={"fence": "$id"}), job(target={"group": "$only"})],
+        "previewJob": jobs("jobs/preview"),
+        "addJob": jobs("jobs"),
         "subscribeBrowser": [("push/subscriptions", {"subscription": browser, "fences": ["$id"],
                                                      "devices": ["$only"]})],
         "putAlertRule": [
@@ -170,6 +173,7 @@ def writes() -> dict[str, list[Request]]:
             ("report-schedules/new", schedule | {"report": "visits", "fence": "$id"})],
         "putVehicle": with_body(of_device("vehicles/{}"), {"name": "changed"}),
         "importVehicles": [("vehicles", b"device,region,name\n$only,$region,imported\n"),
+                           ("vehicles?dry_run=true", b"device,region\n$only,$region\n"),
                            ("vehicles", b"device,name\n$only,imported\nvan,imported\n")],
         "publish": [message(topic) for topic in (
             "gps/$region/van/position", "cmd/$region/van/open", "geo/$region/van/position",
@@ -192,6 +196,8 @@ def writes() -> dict[str, list[Request]]:
                      ("tokens", {"name": "for-$name", "role": "admin", "tenant": "$name"})],
         "importAccounts": [("accounts", {"users": [viewer | {"name": "$user"}], "rules": [bind]}),
                            ("accounts?dry_run=true", {"users": [viewer | {"name": "$only"}]})],
+        "importUsers": [("users", b"user,password,role\n$user,imported,viewer\n"),
+                        ("users?dry_run=true", b"user,role\n$user,viewer\n$only,viewer\n")],
         "kickClient": ["clients/$id?end_session=true", "clients/$only?end_session=true"],
         "cancelJob": ["jobs/$job/cancel"],
         "revokeCustomerLink": ["customer-links/$link"],

@@ -179,7 +179,11 @@ def call_for_vehicles(api):
     for kind in ("trips", "stops", "distance", "visits", "speeding", "groups"):
         report = api("getReport", kind, query="from=2020-01-01&device=bus&device=trailer")
         assert report["vehicles"] or report["groups"] or kind in ("stops", "speeding")
-    api("sendCommand", "bus", body={"name": "ring"})
+    subprocess.run(["mosquitto_sub", "-h", "127.0.0.1", "-p", str(api.broker.tcp), "-i", "bus",
+                    "-c", "-q", "1", "-t", "cmd/hel/bus/ring", "-E"], check=True)
+    api.until(lambda client: not client["connected"], "getClient", "bus")
+    api("withdrawCommand", "bus", api("sendCommand", "bus", body={"name": "ring"})["id"])
+    assert api("previewJob", body={"name": "lock", "devices": ["bus"]})["devices"] == 1
     assert api("listCommands", "bus")["data"]
     job = api("addJob", body={"name": "lock", "target": {"group": "North", "fence": "yard"},
                               "include_later": True, "wait_for_connection": False})["id"]
@@ -243,6 +247,7 @@ def call_for_accounts(api):
     api("putAccessRule", "ann", body=rule)
     assert api("getAccessRule", "ann") == rule | {"id": "ann"}
     assert api("importAccounts", body={"rules": [rule]})["rules"]["added"] == 1
+    assert api("importUsers", body=b"user,password\ntruck,t\n")["users"]["added"] == 1
     api("addToken", body={"name": "erp", "role": "viewer", "requests_per_s": 5})
     api("putTenant", "acme", body={"regions": ["acme:hel"], "limits": {"users": 5}})
     assert api("getTenant", "acme")["limits"] == {"users": 5}

@@ -218,6 +218,16 @@ def test_sessions_tokens_and_links_stay_inside_their_tenant(world: World) -> Non
         assert tenant.secret in view and not world.leaks(tenant, "the link", view)
 
 
+def test_a_tenant_cannot_withdraw_the_command_of_another(world: World) -> None:
+    for owner in world.fleets:
+        command = owner.api.get(f"devices/van/commands?region={owner.region}")["data"][-1]["id"]
+        for tenant in world.tenants:
+            for query in "", f"?region={owner.region}":
+                answer = tenant.api.call("POST", f"devices/van/commands/{command}/withdraw{query}")
+                # No session keeps the command, so its owner comes too late.
+                assert answer.status == (409 if tenant is owner else 404), answer
+
+
 def test_equal_names_at_one_place_are_devices_that_never_meet(world: World) -> None:
     for tenant in world.tenants:
         only = tenant.fill_in("$only")
