@@ -180,7 +180,7 @@ function Acknowledgement({ alert }: { alert: Alert }) {
           {format.time(done.at_ms)}
         </p>
       )}
-      {may && (done || severityOf(alert) !== 'info') && (
+      {may && (
         <button type="button" onClick={() => void toggle()}>
           {done ? t('alerts.reopen') : t('alerts.acknowledge')}
         </button>
