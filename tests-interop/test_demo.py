@@ -13,9 +13,9 @@ import pytest
 from fleet_api import call, done, get, until
 from playwright.sync_api import expect
 from running_demo import running_demo
+from test_dashboard import axe, serious_findings  # noqa: F401
 from test_dashboard_clicks import CLICKS_MAX, COUNT_CLICKS, drag_on_map
 
-ROOT = Path(__file__).resolve().parent.parent
 DESK = {"width": 1280, "height": 760}
 DAY_MS = 86_400_000
 WEEK = f"since={int(time.time() * 1000) - 7 * DAY_MS}&limit=10000"
@@ -130,23 +130,8 @@ def test_each_of_the_five_things_to_try_takes_at_most_five_clicks(demo, open_pag
     assert Path("/proc", pid_file.read_text().strip()).exists()
 
 
-@pytest.fixture(scope="module")
-def axe():
-    """Returns the file of axe-core, which tests pages for people who use assistive technology."""
-    subprocess.run([ROOT / "scripts/dashboard", "packages"], check=True)
-    return ROOT / "dashboard/node_modules/axe-core/axe.min.js"
-
-
-def serious_findings(page, view):
-    """Returns what axe-core finds serious or critical, with the first element of each finding."""
-    report = page.evaluate("axe.run(document, { resultTypes: ['violations'] })")
-    assert report["passes"], "axe-core has tested nothing"
-    return [(view, found["id"], found["nodes"][0]["html"], found["nodes"][0]["failureSummary"])
-            for found in report["violations"] if found["impact"] in ("serious", "critical")]
-
-
 @pytest.mark.parametrize("theme", ["light", "dark"])
-def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):
+def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):  # noqa: F811
     # The policy of the page forbids foreign scripts.
     page = open_page(f"{demo.url}#/fleet", viewport=DESK, color_scheme=theme, bypass_csp=True)
     page.add_script_tag(path=axe)

@@ -32,7 +32,7 @@ export function DemoCard() {
         {isOpen && <h2>{t('demo.title')}</h2>}
         <button
           type="button"
-          className={isOpen ? 'plain' : 'primary'}
+          className={isOpen ? 'plain' : 'primary small'}
           aria-label={t('demo.try')}
           aria-expanded={isOpen}
           onClick={() => setOpen(!isOpen)}
