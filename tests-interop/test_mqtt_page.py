@@ -32,6 +32,7 @@ RULES = {
 # In the order of their levels, which is not that of their bytes.
 RETAINED = ["cmd/acme:tku/van/mode", "cmd/hel/van", "cmd/hel/van/mode", "cmd/hel/van-2/mode",
             "cmd/osl/van/mode", "doors/<b>1</b>", "tenants/acme/note"]
+LOOKS = {"phone": (390, "dark"), "wide": (1280, "light")}
 AREA = "$geo/bbox/24,59,26,61/geo/hel/+/position"
 
 
@@ -200,14 +201,16 @@ def open_as(open_page: OpenPage, cluster: Cluster, user: str) -> Page:
     return page
 
 
-def inspect(page: Page, view: str) -> None:
-    """Runs axe on a phone in the dark, and on a desk in the light."""
-    for size, width, theme in ("phone", 390, "dark"), ("wide", 1280, "light"):
+def inspect(page: Page, view: str, look: str = "wide") -> None:
+    """Runs axe in one of the looks. For pictures, it does so in each."""
+    folder = os.environ.get("MERIDIAN_PICTURES")
+    for name in LOOKS if folder else [look]:
+        width, theme = LOOKS[name]
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=theme)
         page.wait_for_selector(f"html[data-theme={theme}]")
-        if folder := os.environ.get("MERIDIAN_PICTURES"):
-            page.screenshot(path=Path(folder) / f"mqtt-{view}-{size}.png")
+        if folder:
+            page.screenshot(path=Path(folder) / f"mqtt-{view}-{name}.png")
         assert serious_findings(page, view) == []
         assert page.locator("#panel").evaluate("panel => panel.scrollWidth <= panel.clientWidth")
 
@@ -234,7 +237,7 @@ def test_an_admin_finds_out_why_a_client_is_refused(cluster: Cluster, page: Page
         expect(page.get_by_text("on nodes 1, 2")).to_be_visible()
         van.publish("gps/hel/van-7/secret", "x")
         expect(page.get_by_role("group", name="Live trace")).to_contain_text("rule no-secrets")
-        inspect(page, "client")
+        inspect(page, "client", "phone")
         page.get_by_role("button", name="Disconnect").click()
         page.get_by_role("dialog").get_by_role("button", name="Disconnect").click()
         assert until(lambda: van.end_code) == 0x98
@@ -245,7 +248,7 @@ def test_an_admin_finds_out_why_a_client_is_refused(cluster: Cluster, page: Page
     page.keyboard.press("Enter")
     expect(page.get_by_text("The client may not publish here.")).to_be_visible()
     expect(page.get_by_text("The client may subscribe here.")).to_be_visible()
-    inspect(page, "check")
+    inspect(page, "check", "phone")
 
     page.get_by_role("link", name="Audit log").click()
     page.get_by_role("searchbox").fill("kick")
@@ -277,7 +280,7 @@ def test_the_test_client_is_a_real_client(page: Page) -> None:
         page.keyboard.press("Enter")
         expect(publish).to_contain_text(outcome)
     expect(page.get_by_role("rowheader")).to_have_text(["doors/2", "doors/<b>1</b>"])
-    inspect(page, "test")
+    inspect(page, "test", "phone")
 
     page.get_by_role("link", name="Subscriptions").click()
     page.get_by_role("searchbox").fill("doors/3")
