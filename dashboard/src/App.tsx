@@ -7,6 +7,7 @@ import { type Reach, watchNode } from './api/failover';
 import { token } from './api/token';
 import { useMay, useMayOperate, user } from './api/user';
 import { AlertsPage } from './alerts/AlertsPage';
+import { CriticalBanner } from './alerts/CriticalBanner';
 import { fromQuery, passes } from './alerts/filter';
 import { noticesOf, notify } from './alerts/notify';
 import { notifyState, subscribe } from './alerts/push';
@@ -84,6 +85,7 @@ export function App() {
           >
             {words.t('skip')}
           </a>
+          <CriticalBanner />
           <Navigation page={page} />
           <main>
             <section

@@ -4,7 +4,6 @@ import { useEffect, useState } from 'react';
 
 import type { Reach } from './api/failover';
 import type { Alert } from './api/types';
-import { CriticalBanner } from './alerts/CriticalBanner';
 import { arrivalOf } from './alerts/unseen';
 import { isAnnounced, sentence } from './alerts/words';
 import { useShared } from './context';
@@ -22,7 +21,6 @@ export function Banners({ reach }: { reach: Reach }) {
   const isNew = useValue(newVersion);
   return (
     <div className="banners">
-      <CriticalBanner />
       {reach !== 'answers' && (
         <p className="banner bad" role="alert">
           {t(`reach.${reach}`)}

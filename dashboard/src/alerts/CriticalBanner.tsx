@@ -15,13 +15,13 @@ export function CriticalBanner() {
   const { plate, driver } = newest.vehicle ?? {};
   const more = others.length > 0 && t('alerts.moreCritical', { count: others.length });
   return (
-    <div role="alert">
+    <div className="critical-strip" role="alert">
       <a className="banner critical" href={link('alerts', newest.event_id)}>
         <Icon name="warning" />
-        <span>
-          <b>{sentence(newest, t, format)}</b>
-          <small>{[format.time(newest.ts), plate, driver, more].filter(Boolean).join(' · ')}</small>
-        </span>
+
+        <b>{sentence(newest, t, format)}</b>
+        <small>{[format.time(newest.ts), plate, driver, more].filter(Boolean).join(' · ')}</small>
+        <Icon name="next" size={16} />
       </a>
     </div>
   );

@@ -58,7 +58,7 @@ it('a place in a town may still need a name of its own', () => {
 });
 
 it.each([
-  [25, 60, '100 m north of Port'],
+  [25, 60, 'in Port'],
   [25.04, 59.98, '3.1 km south-east of Port'],
   [25.9, 60, '12.4 km south-west of Hill'],
   [-179.9, 0, '22.2 km east of Isle'],
@@ -84,8 +84,5 @@ it('a site nearby says more than a town', () => {
       formatter('en', 'metric', t),
       FENCES,
     );
-  expect([60.994, 60.98].map(words)).toEqual([
-    '700 m south of Depot North',
-    '1.1 km south of Hill',
-  ]);
+  expect([60.997, 60.98].map(words)).toEqual(['near Depot North', 'in Hill']);
 });

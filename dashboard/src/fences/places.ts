@@ -14,10 +14,10 @@ import { idOf, nameOf } from './draft';
 /** A fence with a longer diagonal is a district or a town, and no single site. */
 const SITE_MAX_M = 2000;
 /** A site or a town that is farther away says nothing about a place. */
-const SITE_REACH_M = 1000;
+const SITE_REACH_M = 400;
 const TOWN_REACH_M = 300_000;
-/** The middle of a town is not known more exactly. */
-const TOWN_STEP_M = 100;
+/** So near to its middle, a place is in the town. */
+const TOWN_RADIUS_M = 1500;
 const SIDES = ['n', 'ne', 'e', 'se', 's', 'sw', 'w', 'nw'] as const;
 
 export interface Place {
@@ -117,7 +117,7 @@ function sitesOf(fences: Fence[]): Landmark[] {
   return sites;
 }
 
-/** Such as "3 km south-east of Austin" or "200 m north of Depot 3"; null far from everything. */
+/** Such as "near Depot 3", "in Austin" or "3 km east of Austin"; null far from everything. */
 export function nearTown(
   { lon, lat }: Place,
   towns: Landmark[],
@@ -126,11 +126,13 @@ export function nearTown(
   fences: Fence[] = [],
 ) {
   const site = nearestOf(sitesOf(fences), [lon, lat], SITE_REACH_M);
-  const town = site ?? nearestOf(towns, [lon, lat], TOWN_REACH_M);
+  if (site) return t('place.near', { name: site.name });
+  const town = nearestOf(towns, [lon, lat], TOWN_REACH_M);
   if (!town) return null;
-  const steps = Math.max(1, Math.round(distanceM(town.at, [lon, lat]) / TOWN_STEP_M));
+  const metres = distanceM(town.at, [lon, lat]);
+  if (metres <= TOWN_RADIUS_M) return t('place.in', { name: town.name });
   const side = SIDES[Math.round(bearingDeg(town.at, [lon, lat]) / 45) % SIDES.length]!;
-  return t(`town.${side}`, { distance: format.distance(steps * TOWN_STEP_M), town: town.name });
+  return t(`town.${side}`, { distance: format.distance(metres), town: town.name });
 }
 
 export const isInFence = (place: Place, id: string, fences: Fence[]): boolean =>

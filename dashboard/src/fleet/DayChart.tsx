@@ -24,7 +24,8 @@ export const DayChart = memo(function DayChart({ trips = [], points = [], ...ran
   const driven = trips.filter((trip) => !trip.carried).map((trip) => spanOfTrip(trip, now));
   const speeds = speedsOf(points, driven, range, COLUMNS);
   const topMps = Math.max(...speeds);
-  const steps = speeds.map((mps) => `V${(1 - mps / (topMps || 1)).toFixed(3)}h1`).join('');
+  // The upper part stays free for the words.
+  const steps = speeds.map((mps) => `V${(1 - (0.7 * mps) / (topMps || 1)).toFixed(3)}h1`).join('');
   const bar = (kind: string, whole: Span) =>
     within([whole], range).map(({ sinceMs, untilMs }) => (
       <i

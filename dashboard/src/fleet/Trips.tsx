@@ -38,13 +38,15 @@ export function Trips({ vehicleKey, trips, none, dayMs, chosen, onChoose }: Prop
   const nearTown = useNearTown(fences);
   if (!trips) return null;
   const wordsOf = (place: Place) => addressOf(place) ?? nearTown(place);
-  const stop = (place: Place, seconds: number | null) => (
+  const stop = (place: Trip['start'], seconds: number | null) => (
     <div className="stop">
       <StatusMark status="parked" />
       <span>{nameOrCoordinates(place, fences, wordsOf)}</span>
       {seconds ? (
         <span className="quiet">
-          {t('trip.stop', { duration: format.duration(seconds * 1000) })}
+          {t('trip.stop', {
+            duration: format.duration(shownMs(place.ts, place.ts + seconds * 1000)),
+          })}
         </span>
       ) : null}
       <NamePlace place={place} />

@@ -122,7 +122,7 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
         </p>
       ))}
       <p className="links">
-        {!vehicle.fences.length && nearTown(vehicle.fix)}
+        {!vehicle.fences.length && <span>{nearTown(vehicle.fix)}</span>}
         {!vehicle.isMoving && <NamePlace place={vehicle.fix} />}
       </p>
       <NearAddress place={vehicle.fix} />

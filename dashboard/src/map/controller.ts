@@ -24,7 +24,7 @@ import { type Box, boxAround, isOnGlobe } from '../geo/geo';
 import type { Units } from '../i18n/format';
 import { towns, world } from './base';
 import { putIcons } from './icons';
-import type { Marker } from './markers';
+import { CRITICAL_MARKER, type Marker } from './markers';
 import { shapesOf, trailShapes } from './shapes';
 import { NOTHING, type Tiles, archiveOf, rasterLayer, styleOf } from './style';
 import { PALETTES, type Theme } from './theme';
@@ -324,9 +324,11 @@ export class MapController {
       [at.x - PICK_PX, at.y - PICK_PX],
       [at.x + PICK_PX, at.y + PICK_PX],
     ];
-    const [vehicle] = this.map.queryRenderedFeatures(near, {
+    const found = this.map.queryRenderedFeatures(near, {
       layers: ['apart', 'vehicles', 'small-vehicles', 'clusters'],
     });
+    const vehicle =
+      found.find(({ properties }) => properties['icon'] === CRITICAL_MARKER.icon) ?? found[0];
     const cluster = vehicle?.properties['cluster_id'] as number | undefined;
     if (vehicle && cluster !== undefined) {
       const source = this.map.getSource('vehicles') as GeoJSONSource;
@@ -346,9 +348,7 @@ export class MapController {
     const duration = motionMs(600);
     // The map may have been hidden until now.
     this.map.resize();
-    const side = Math.min(PADDING_PX, this.map.getContainer().clientHeight / 8);
-    // Banners cover the upper edge.
-    const padding = { top: 2 * side, right: side, bottom: side, left: side };
+    const padding = Math.min(PADDING_PX, this.map.getContainer().clientHeight / 8);
     this.map.fitBounds(box, { padding, maxZoom: FIT_ZOOM_MAX, duration });
   }
 

@@ -6,7 +6,7 @@ import { useWords } from '../settings';
 import { Connection } from './Connection';
 
 /** The heights at which the panel rests, as shares of the space for map and panel. */
-const [LOW, HALF, FULL] = [0.1, 0.48, 0.88];
+const [LOW, HALF, FULL] = [0.1, 0.5, 0.88];
 /** A shorter movement is a tap. */
 const DRAG_MIN_PX = 8;
 
