@@ -42,16 +42,19 @@ impl FleetDescriptions {
         self.vehicles.read().clone()
     }
 
-    /// The vehicle of a device.
+    /// The present vehicle of a device.
     #[must_use]
     pub fn of(&self, region: &str, device: &str) -> Option<Arc<Vehicle>> {
         self.vehicles.read().of(region, device)
     }
 
-    /// A copy of an alert with its vehicle and its severity.
+    /// A copy of an alert with the vehicle of its time, and with its severity.
     #[must_use]
     pub fn add_to(&self, alert: &v1::Alert) -> v1::Alert {
-        let vehicle = self.of(&alert.region, &alert.device);
+        let vehicle = self
+            .vehicles
+            .read()
+            .at(&alert.region, &alert.device, alert.ts_ms);
         v1::Alert {
             vehicle: vehicle.and_then(|vehicle| vehicle.in_alert()).map(Box::new),
             severity: Some(self.severity_of(alert).as_str().to_owned()),

@@ -2,6 +2,9 @@
 //!
 //! `HTTP ─► meta log ─► **vehicles** ─► answers, alerts, fences of groups`. Each vehicle is a
 //! record of its own in the store, and one entry changes any number of them.
+//!
+//! An earlier description is a further record, with the key `KEY#END`. Its JSON is in an array, so
+//! release 0.3 stores the same bytes, and does not take them for a vehicle.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,6 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::{Reads, Writes};
 use crate::{DeviceKeys, keys, log};
+
+/// Stands before the time in the key of an earlier description. No level of a topic can have it.
+const END_MARK: char = '#';
+
+/// The earlier descriptions of a device, by their ends in epoch milliseconds. Each one begins at
+/// the end of the one before it, and the first one has no beginning.
+pub type EarlierVehicles = BTreeMap<i64, Arc<Vehicle>>;
 
 /// The description of the vehicle that carries a device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,10 +76,24 @@ pub fn change(key: String, vehicle: Option<&Vehicle>) -> log::VehicleChange {
     }
 }
 
+/// The change that sets the description that ended at `until_ms`, or deletes it.
+///
+/// # Panics
+/// Never: a vehicle has only texts.
+#[must_use]
+pub fn change_earlier(key: &str, until_ms: i64, vehicle: Option<&Vehicle>) -> log::VehicleChange {
+    let json = vehicle.map(|vehicle| serde_json::to_vec(&[vehicle]).expect("texts are JSON"));
+    log::VehicleChange {
+        key: format!("{key}{END_MARK}{until_ms}"),
+        json: json.map(Into::into),
+    }
+}
+
 /// All vehicles, by the keys of their devices. A clone is cheap, and does not follow changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Vehicles {
     by_key: Arc<BTreeMap<Arc<str>, Arc<Vehicle>>>,
+    earlier: Arc<BTreeMap<Arc<str>, Arc<EarlierVehicles>>>,
     revision: u64,
     /// See `Settings.devices_by_tenant`.
     pub(crate) by_tenant: bool,
@@ -105,6 +129,11 @@ impl Vehicles {
 
     /// A record that this release cannot read counts as missing, before and after a restart.
     fn set(&mut self, key: &str, json: Option<&[u8]>) {
+        if let Some((key, end)) = key.rsplit_once(END_MARK)
+            && let Ok(until_ms) = end.parse()
+        {
+            return self.set_earlier(key, until_ms, json);
+        }
         let by_key = Arc::make_mut(&mut self.by_key);
         match json.and_then(|json| serde_json::from_slice::<Vehicle>(json).ok()) {
             Some(vehicle) => by_key.insert(key.into(), Arc::new(vehicle)),
@@ -112,25 +141,61 @@ impl Vehicles {
         };
     }
 
-    /// The vehicle of a device, as a position or an alert names the device.
+    fn set_earlier(&mut self, key: &str, until_ms: i64, json: Option<&[u8]>) {
+        let by_key = Arc::make_mut(&mut self.earlier);
+        let earlier = Arc::make_mut(by_key.entry(key.into()).or_default());
+        match json.and_then(|json| serde_json::from_slice::<[Vehicle; 1]>(json).ok()) {
+            Some([vehicle]) => earlier.insert(until_ms, Arc::new(vehicle)),
+            None => earlier.remove(&until_ms),
+        };
+        if earlier.is_empty() {
+            by_key.remove(key);
+        }
+    }
+
+    /// The present vehicle of a device, as a position or an alert names the device.
     #[must_use]
     pub fn of(&self, region: &str, device: &str) -> Option<Arc<Vehicle>> {
-        if self.by_key.is_empty() {
+        self.at(region, device, i64::MAX)
+    }
+
+    /// The vehicle of a device at a time.
+    #[must_use]
+    pub fn at(&self, region: &str, device: &str, ts_ms: i64) -> Option<Arc<Vehicle>> {
+        if self.by_key.is_empty() && self.earlier.is_empty() {
             return None;
         }
         // The keys of a cluster have one of the two forms.
         let in_form = |by_region| {
-            let by_tenant = self.by_tenant;
-            self.get(
-                &DeviceKeys {
-                    by_region,
-                    by_tenant,
-                }
-                .key(region, device),
-            )
+            let keys = DeviceKeys {
+                by_region,
+                by_tenant: self.by_tenant,
+            };
+            let key = keys.key(region, device);
+            let mut later = self
+                .earlier(&key)
+                .range((Bound::Excluded(ts_ms), Bound::Unbounded));
+            later
+                .next()
+                .map(|(_, then)| then)
+                .or_else(|| self.get(&key))
         };
         let found = in_form(false).or_else(|| in_form(true));
         found.cloned()
+    }
+
+    /// The earlier descriptions of the device with this key.
+    #[must_use]
+    pub fn earlier(&self, key: &str) -> &EarlierVehicles {
+        static NONE: EarlierVehicles = BTreeMap::new();
+        self.earlier.get(key).map_or(&NONE, |earlier| &**earlier)
+    }
+
+    /// The earlier descriptions of all devices, by key.
+    pub fn all_earlier(&self) -> impl Iterator<Item = (&str, &EarlierVehicles)> {
+        self.earlier
+            .iter()
+            .map(|(key, earlier)| (&**key, &**earlier))
     }
 
     /// The vehicle of the device with this key.
@@ -172,11 +237,20 @@ mod tests {
     }
 
     #[test]
+    fn release_0_3_cannot_take_an_earlier_description_for_a_vehicle() {
+        for vehicle in [named("Old"), Vehicle::default()] {
+            let json = change_earlier("bus-1", 50, Some(&vehicle)).json.unwrap();
+            assert!(serde_json::from_slice::<Vehicle>(&json).is_err());
+        }
+    }
+
+    #[test]
     fn one_entry_changes_many_vehicles_and_a_restart_finds_the_same() {
         let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
         let first = vec![
             change("bus-1".to_owned(), Some(&named("One"))),
             change("hel/bus-2".to_owned(), Some(&named("Two"))),
+            change_earlier("bus-1", 50, Some(&named("Old"))),
             change("bus-3".to_owned(), Some(&named("Three"))),
         ];
         for changes in [first, vec![change("bus-3".to_owned(), None)]] {
@@ -194,6 +268,8 @@ mod tests {
         assert_eq!(name("tku", "bus-1").as_deref(), Some("One"));
         assert_eq!(name("hel", "bus-2").as_deref(), Some("Two"));
         assert_eq!([name("tku", "bus-2"), name("hel", "bus-3")], [None, None]);
+        let names = [49, 50].map(|ts_ms| vehicles.at("tku", "bus-1", ts_ms).unwrap());
+        assert_eq!(names, ["Old", "One"].map(named).map(Arc::new));
         let is_deleted = |value: &Vec<u8>| !value.windows(5).any(|part| part == b"Three");
         assert!(store.state.values().all(is_deleted));
     }

@@ -50,14 +50,8 @@ export function DescribeButton(
   const label = t(props.of ? 'about.edit' : 'about.add');
   return (
     <>
-      <button
-        type="button"
-        className="plain"
-        title={label}
-        aria-label={label}
-        onClick={() => setOpen(true)}
-      >
-        <Icon name={props.of ? 'edit' : 'plus'} />
+      <button type="button" className="small" onClick={() => setOpen(true)}>
+        <Icon name={props.of ? 'edit' : 'plus'} size={18} /> {label}
       </button>
       {isOpen && (
         <VehicleForm

@@ -33,8 +33,10 @@ export type DeviceName = Pick<DescribedVehicle, 'device' | 'region'>;
 const keyIn = (fleet: Fleet, { device, region = '' }: DeviceName) =>
   keyOf({ device, region }, fleet.keyForm);
 
-const pathOf = ({ device, region }: DeviceName) =>
-  `vehicles/${segment(device)}${region ? `?region=${segment(region)}` : ''}`;
+export function pathOf({ device, region }: DeviceName, below = '', parameters = {}): string {
+  const query = new URLSearchParams({ ...parameters, ...(region && { region }) }).toString();
+  return `vehicles/${segment(device)}${below}${query && `?${query}`}`;
+}
 
 export async function readDescriptions(fleet: Fleet): Promise<void> {
   const { data } = await list<DescribedVehicle>('vehicles');
@@ -73,11 +75,14 @@ export async function storeDescription(
   fleet: Fleet,
   name: DeviceName,
   body: Description | null,
+  past: Record<string, string>,
 ): Promise<string> {
   const change = body ? ({ method: 'PUT', body } as const) : ({ method: 'DELETE' } as const);
   const options = { ...change, timeoutMs: CHANGE_TIMEOUT_MS };
-  const stored = await call<DescribedVehicle | undefined>(pathOf(name), options);
+  const stored = await call<DescribedVehicle | undefined>(pathOf(name, '', past), options);
   const key = keyIn(fleet, name);
+  // The correction of a time that has ended leaves the present description as it is.
+  if (past['until']) return key;
   const all = new Map(fleet.snapshot.get().descriptions);
   if (stored) all.set(key, stored);
   else all.delete(key);

@@ -3,6 +3,7 @@
 //! `files` imports and exports CSV.
 
 pub(crate) mod description;
+pub(crate) mod earlier;
 pub(crate) mod files;
 
 use async_graphql::{InputObject, SimpleObject};
@@ -16,6 +17,7 @@ use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_fleet::vehicles::edit;
 use meridian_fleet::vehicles::read::{self, KeyedVehicle, VehicleSearch};
+use meridian_fleet::vehicles::store::PastCorrection;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
@@ -158,7 +160,8 @@ pub(crate) async fn find_one(
 
 /// Set the description of a vehicle.
 ///
-/// It replaces the former one. The device need not have sent anything.
+/// It holds from now on, and past alerts and reports keep the former one. The first description of
+/// a device also holds for its past. The device need not have sent anything.
 #[utoipa::path(
     put, path = "/api/v1/vehicles/{device}", operation_id = "putVehicle",
     params(
@@ -167,6 +170,13 @@ pub(crate) async fn find_one(
             description = "Region of the device. Required with `geo.device_scope = \"region\"`, \
             for a user with regions while the device has sent nothing, and for the provider if the \
             device belongs to a tenant"),
+        ("since" = Option<String>, Query,
+            description = "Corrects the past from this time on: epoch milliseconds or seconds, or \
+            RFC 3339. 0 is the whole past"),
+        ("until" = Option<String>, Query,
+            description = "The end of the corrected time. The present description then stays"),
+        ("only" = Option<String>, Query,
+            description = "Corrects only these fields in the past, such as `name,plate`"),
     ),
     request_body = VehicleDescription,
     responses((status = 200, body = VehicleAnswer, description = "The vehicle"), (status = 503)),
@@ -180,14 +190,19 @@ pub(crate) async fn put(
 ) -> Result<Json<VehicleAnswer>, HttpProblem> {
     let description: VehicleDescription = request::object(&read_body(body, BODY_MAX).await?)?;
     let (region, values) = (parameters.get("region"), description.into_values());
-    let stored = edit::put(&api.node, caller.scope(), &device, region, values).await?;
+    let past = correction(&parameters)?;
+    let stored = edit::put(&api.node, caller.scope(), &device, region, values, past).await?;
     Ok(Json(shown(&stored)))
 }
 
 /// Remove the description of a vehicle. The device and its history stay.
 #[utoipa::path(
     delete, path = "/api/v1/vehicles/{device}", operation_id = "removeVehicle",
-    params(DeviceInPath, RegionOfDevice),
+    params(
+        DeviceInPath, RegionOfDevice,
+        ("since" = Option<String>, Query,
+            description = "Also removes it from the past, from this time on. 0 is the whole past"),
+    ),
     responses(
         (status = 204, description = "The description was removed"), (status = 404), (status = 503),
     ),
@@ -198,6 +213,21 @@ pub(crate) async fn remove(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
-    edit::remove(&api.node, caller.scope(), &device, parameters.get("region")).await?;
+    let (region, past) = (parameters.get("region"), correction(&parameters)?);
+    edit::remove(&api.node, caller.scope(), &device, region, past).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+fn correction(parameters: &Parameters) -> Result<Option<PastCorrection>, HttpProblem> {
+    let time = |name| {
+        parameters
+            .get(name)
+            .map(|_| parameters.time(name, 0))
+            .transpose()
+    };
+    Ok(edit::correction(
+        time("since")?,
+        time("until")?,
+        parameters.get("only"),
+    )?)
 }

@@ -18,9 +18,17 @@ pub enum VehicleError {
         /// The parameter, or the JSON pointer into the body.
         place: String,
     },
-    /// The text continues the name of the parameter `region`.
+    /// This text and the next four continue the name of their parameter.
     #[error("is required, because geo.device_scope is \"region\"")]
     NoRegion,
+    #[error("is required with `until` and `only`; 0 stands for the whole past")]
+    NoBeginning,
+    #[error("must not be in the future: change the vehicle when that time has come")]
+    FutureTime { parameter: &'static str },
+    #[error("must be later than `since`")]
+    ReversedTimes,
+    #[error("must be name, plate, group or driver, or several of them with commas")]
+    UndatedField,
     #[error("device {device} has no vehicle")]
     Unknown { device: String },
     #[error("device {device} {}", VehicleFault::OtherRegion)]
@@ -42,7 +50,13 @@ pub enum VehicleError {
 impl OperationError for VehicleError {
     fn kind(&self) -> OperationErrorKind {
         match self {
-            Self::Value { .. } | Self::NoRegion | Self::Mistakes(_) => OperationErrorKind::Invalid,
+            Self::Value { .. }
+            | Self::NoRegion
+            | Self::NoBeginning
+            | Self::FutureTime { .. }
+            | Self::ReversedTimes
+            | Self::UndatedField
+            | Self::Mistakes(_) => OperationErrorKind::Invalid,
             Self::Unknown { .. } => OperationErrorKind::NotFound,
             Self::OtherRegion { .. } => OperationErrorKind::Forbidden,
             Self::FileTooLong => OperationErrorKind::TooLarge,
@@ -57,6 +71,10 @@ impl OperationError for VehicleError {
         match self {
             Self::Value { place, .. } => Some(place),
             Self::NoRegion => Some("region"),
+            Self::NoBeginning => Some("since"),
+            Self::FutureTime { parameter } => Some(parameter),
+            Self::ReversedTimes => Some("until"),
+            Self::UndatedField => Some("only"),
             Self::FileTooLong | Self::Mistakes(_) => Some("/"),
             Self::Change(change) => change.field(),
             _ => None,

@@ -1,5 +1,6 @@
 //! Reads the vehicles that a scope covers.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_auth::Scope;
@@ -91,6 +92,25 @@ pub async fn get(
             device: device.to_owned(),
         }),
     }
+}
+
+/// The earlier descriptions of the device with this name and their times, oldest first.
+pub async fn earlier(
+    node: &Node,
+    scope: &Scope,
+    device: &str,
+    region: Option<&str>,
+) -> Result<Vec<(Range<i64>, Arc<Vehicle>)>, VehicleError> {
+    let (key, _) = key_and_region(node, scope, device, region).await?;
+    let seen = SeenVehicles::read(node, scope, vec![key.clone()]).await?;
+    let (mut found, mut since_ms) = (Vec::new(), 0);
+    for (&until_ms, vehicle) in store::all(node).earlier(&key) {
+        if seen.has(&key, vehicle) {
+            found.push((since_ms..until_ms, Arc::clone(vehicle)));
+        }
+        since_ms = until_ms;
+    }
+    Ok(found)
 }
 
 /// The vehicle of a device that a scope has yielded.

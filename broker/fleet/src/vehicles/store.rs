@@ -2,16 +2,23 @@
 //!
 //! `PUT, import, deletion of devices ─► **store** ─► meta group ─► fences of groups`.
 
+mod past;
+
 use std::collections::HashSet;
 
 use meridian_auth::{Scope, Tenant};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_base::runtime;
 use meridian_core::shards::CommandRefusal;
+use meridian_geo_engine::key_prefix;
 use meridian_node::node::Node;
+use meridian_shard::history::{DAY_MS, DEFAULT_RULES};
 use meridian_shard::log;
 use meridian_shard::vehicles::{self, Vehicles};
 use prost::Message as _;
 
+pub use self::past::PastCorrection;
+use self::past::PastPlan;
 use crate::fences::groups::{self, GroupMembersError};
 use crate::fences::limits::FenceLimitError;
 
@@ -19,6 +26,9 @@ use crate::fences::limits::FenceLimitError;
 pub(super) const VEHICLES_MAX: usize = 200_000;
 /// Number of vehicles of a tenant, unless its limit of devices is higher.
 const OF_TENANT_MAX: usize = 20_000;
+/// From so many earlier descriptions on, a new one replaces the oldest one of its device.
+const EARLIER_MAX: usize = 500_000;
+const EARLIER_OF_TENANT_MAX: usize = 100_000;
 /// Size of one change, bytes. Nodes send each other at most 64 MiB in one message.
 const CHANGE_BYTES_MAX: usize = 48 << 20;
 /// How often this node waits for its own copy of a change. A large one takes seconds to apply.
@@ -71,18 +81,63 @@ pub(super) fn all(node: &Node) -> Vehicles {
     node.cluster.meta.lock().vehicles().clone()
 }
 
-/// Makes all changes, or none. Returns when this node and the fences of groups have them.
+/// Makes all changes from now on, or none. Returns when this node and the fences of groups have
+/// them.
 pub(super) async fn change(
     node: &Node,
     scope: &Scope,
     changes: Vec<log::VehicleChange>,
 ) -> Result<(), VehicleChangeError> {
+    change_with_past(node, scope, changes, None).await
+}
+
+/// The same as [`change`], for the times of `correction` if there is one.
+pub(super) async fn change_with_past(
+    node: &Node,
+    scope: &Scope,
+    mut changes: Vec<log::VehicleChange>,
+    correction: Option<PastCorrection>,
+) -> Result<(), VehicleChangeError> {
+    let (known, now_ms) = (all(node), runtime::wall_ms());
+    let prefixes = scope.tenant().map(|tenant| key_prefixes(node, tenant));
+    let history = node.cluster.agreed.settings().in_log().history;
+    let plan = move || {
+        let keeps_present = correction
+            .as_ref()
+            .is_some_and(|past| past.until_ms.is_some());
+        let plan = PastPlan {
+            has_room: has_room_for_earlier(&known, &prefixes.unwrap_or_default()),
+            known,
+            now_ms,
+            correction,
+            // The history deletes whole days.
+            expired_ms: (now_ms - DAY_MS).saturating_sub(history.unwrap_or(DEFAULT_RULES).keep_ms),
+        };
+        let earlier = plan.changes(&changes);
+        if keeps_present {
+            changes.clear();
+        }
+        let added = count_added(&plan.known, &changes);
+        changes.extend(earlier);
+        (changes, added)
+    };
+    let (changes, added) = runtime::blocking(plan).await;
+    write(node, scope, changes, added).await
+}
+
+/// `added` is the number of new vehicles among the changes.
+async fn write(
+    node: &Node,
+    scope: &Scope,
+    changes: Vec<log::VehicleChange>,
+    added: usize,
+) -> Result<(), VehicleChangeError> {
     let changes = log::ChangeVehicles { changes };
     let (known, tenant) = (all(node), scope.tenant());
     if let Some(tenant) = tenant {
-        check_share(node, tenant, &known, &changes)?;
+        check_share(node, tenant, &known, added)?;
     }
-    let room = check_limits(&known, &changes)
+    let room = check_limits(&known, &changes, added)
         .and_then(|()| groups::check_room(node, &changes).map_err(VehicleChangeError::FenceLimit));
     // The reasons count the vehicles and fences of all tenants.
     room.map_err(|error| match tenant {
@@ -109,9 +164,26 @@ pub(super) async fn change(
     Ok(())
 }
 
-fn count_added(known: &Vehicles, changes: &log::ChangeVehicles) -> usize {
+fn count_added(known: &Vehicles, changes: &[log::VehicleChange]) -> usize {
     let is_new = |one: &&log::VehicleChange| one.json.is_some() && known.get(&one.key).is_none();
-    changes.changes.iter().filter(is_new).count()
+    changes.iter().filter(is_new).count()
+}
+
+fn key_prefixes(node: &Node, tenant: &Tenant) -> HashSet<String> {
+    let keys = node.cluster.agreed.device_keys();
+    let prefixes = tenant.regions.iter().filter_map(|name| keys.prefix(name));
+    prefixes.map(str::to_owned).collect()
+}
+
+fn has_room_for_earlier(known: &Vehicles, tenant_prefixes: &HashSet<String>) -> bool {
+    let (mut of_all, mut of_tenant) = (0, 0);
+    for (key, earlier) in known.all_earlier() {
+        of_all += earlier.len();
+        if key_prefix(key).is_some_and(|prefix| tenant_prefixes.contains(prefix)) {
+            of_tenant += earlier.len();
+        }
+    }
+    of_all < EARLIER_MAX && of_tenant < EARLIER_OF_TENANT_MAX
 }
 
 /// Keeps one tenant from using up the room of all.
@@ -119,19 +191,20 @@ fn check_share(
     node: &Node,
     tenant: &Tenant,
     known: &Vehicles,
-    changes: &log::ChangeVehicles,
+    added: usize,
 ) -> Result<(), VehicleChangeError> {
-    let keys = node.cluster.agreed.device_keys();
-    let prefixes = tenant.regions.iter().filter_map(|name| keys.prefix(name));
-    let prefixes: HashSet<String> = prefixes.map(|prefix| format!("{prefix}/")).collect();
     let count_of = |prefix: &String| {
-        let following = known.after(prefix);
+        let prefix = format!("{prefix}/");
+        let following = known.after(&prefix);
         following
-            .take_while(|(key, _)| key.starts_with(prefix))
+            .take_while(|(key, _)| key.starts_with(&prefix))
             .count()
     };
-    let added = count_added(known, changes);
-    let count = added + prefixes.iter().map(count_of).sum::<usize>();
+    let count = added
+        + key_prefixes(node, tenant)
+            .iter()
+            .map(count_of)
+            .sum::<usize>();
     let max = OF_TENANT_MAX.max(tenant.limits.devices.unwrap_or_default() as usize);
     if added > 0 && count > max {
         return Err(VehicleChangeError::TooMany { count, max });
@@ -139,8 +212,11 @@ fn check_share(
     Ok(())
 }
 
-fn check_limits(known: &Vehicles, changes: &log::ChangeVehicles) -> Result<(), VehicleChangeError> {
-    let added = count_added(known, changes);
+fn check_limits(
+    known: &Vehicles,
+    changes: &log::ChangeVehicles,
+    added: usize,
+) -> Result<(), VehicleChangeError> {
     let (count, bytes) = (known.count() + added, changes.encoded_len());
     if added > 0 && count > VEHICLES_MAX {
         Err(VehicleChangeError::TooMany {
@@ -154,15 +230,21 @@ fn check_limits(known: &Vehicles, changes: &log::ChangeVehicles) -> Result<(), V
     }
 }
 
-/// Deletes the vehicles of the devices with these keys. Returns whether there were any.
+/// Deletes all descriptions of the devices with these keys. Returns whether there were any.
 pub async fn erase(node: &Node, keys: &HashSet<String>) -> Result<bool, VehicleChangeError> {
     let known = all(node);
     let found = keys.iter().filter(|key| known.get(key).is_some());
-    let changes: Vec<_> = found
+    let mut changes: Vec<_> = found
         .map(|key| vehicles::change(key.clone(), None))
         .collect();
+    for key in keys {
+        let ends = known.earlier(key).keys();
+        changes.extend(ends.map(|until_ms| vehicles::change_earlier(key, *until_ms, None)));
+    }
     if changes.is_empty() {
         return Ok(false);
     }
-    change(node, Scope::cluster(), changes).await.map(|()| true)
+    write(node, Scope::cluster(), changes, 0)
+        .await
+        .map(|()| true)
 }
