@@ -6,7 +6,7 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use meridian_base::runtime;
 use meridian_fleet::reports::{
-    FleetReport, ReportDays, ReportJson, ReportKind, ReportQuery, ReportVehicles,
+    FleetReport, ListedVehicles, ReportDays, ReportJson, ReportKind, ReportQuery, ReportVehicles,
 };
 use meridian_gateways::http::HttpProblem;
 use meridian_queries::fences;
@@ -18,7 +18,7 @@ use crate::http::request::{Name, WithDevices};
 
 /// The rows of a report about whole days.
 ///
-/// A report that has more than 200,000 trips or alerts, or takes more than 45 s, is refused with
+/// A report that has more than 200,000 rows or alerts, or takes more than 45 s, is refused with
 /// 422 and the field `from`.
 #[utoipa::path(
     get, path = "/api/v1/reports/{kind}", operation_id = "getReport",
@@ -31,7 +31,11 @@ use crate::http::request::{Name, WithDevices};
             description = "Time zone of the days, such as `Europe/Helsinki`. Default: `UTC`"),
         ("device" = Option<Vec<String>>, Query,
             description = "Only these devices, each as `ID` or `REGION/ID`"),
-        ("group" = Option<String>, Query, description = "Only the vehicles of this group"),
+        ("same_vehicle" = Option<bool>, Query,
+            description = "Each `device` stands for its present vehicle, with the other devices \
+            that this vehicle has had"),
+        ("group" = Option<String>, Query, description = "Only the times in this group"),
+        ("driver" = Option<String>, Query, description = "Only the times of this driver"),
         ("fence" = Option<String>, Query, description = "Only the rows of the fence with this id"),
     ),
     responses((status = 200, body = FleetReport, description = "All rows"), (status = 503)),
@@ -50,10 +54,12 @@ pub(crate) async fn get(
     let query = ReportQuery {
         kind: ReportKind::read(&kind)?,
         days: ReportDays::read(from, to, zone, runtime::wall_ms())?,
-        vehicles: ReportVehicles::Listed {
+        vehicles: ReportVehicles::Listed(ListedVehicles {
             devices: &devices,
+            same_vehicle: parameters.boolean("same_vehicle")?.unwrap_or(false),
             group: parameters.get("group"),
-        },
+            driver: parameters.get("driver"),
+        }),
         fence: (parameters.get("fence")).map(|id| fences::whole_id(node, scope, id)),
     };
     let report = ReportJson::calculate(node, scope, &api.report_turns, query).await;

@@ -39,7 +39,7 @@ enum Grouping {
 }
 
 /// Needs `device` or `fence`. With both: the stays of that device in that fence.
-#[derive(IntoParams)]
+#[derive(Clone, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct FiguresFilter {
     /// Id of a device.
@@ -147,13 +147,10 @@ pub(crate) async fn list(
         since_ms: filter.since,
         until_ms: filter.until,
     };
-    let mut periods = search.read(&api.node, caller.scope()).await?;
-    let add_up = move || {
-        // A day may begin inside a period, which then counts for the day before.
-        periods.retain(|figures| figures.starts_ms >= first_ms);
-        filter.sums(&periods)
-    };
-    let mut sums = runtime::blocking(add_up).await;
+    let grouping = filter.clone();
+    let end_of_sum = move |ts_ms| grouping.group_of(ts_ms).map(|(_, ends_ms)| ends_ms);
+    let periods = search.read(&api.node, caller.scope(), end_of_sum).await?;
+    let mut sums = runtime::blocking(move || filter.sums(&periods)).await;
     let cursor = sums.get(limit).map(|next| next.starts.to_string());
     sums.truncate(limit);
     let mut page = Paged::new(sums, cursor);

@@ -2,9 +2,8 @@
 //!
 //! `read ─► **calculation** ─► rows`. Trips and alerts are given oldest first.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
-use jiff::civil::Date;
 use meridian_geo_engine::AlertKind;
 use meridian_proto::v1::Alert;
 use meridian_queries::trips::{Moment, Trip};
@@ -12,13 +11,13 @@ use meridian_shard::history::DAY_MS;
 
 use super::days::ReportDays;
 use super::places::{LatLon, PlaceNames, short_name};
-use super::rows::{
-    DayRow, GroupRow, ReportPlace, SpeedingRow, StopRow, TripRow, VehicleReport, VisitRow,
-};
+use super::rows::{ReportPlace, SpeedingRow, StopRow, TripRow, VisitRow};
 
 /// The conditions that are the same for all vehicles of a report.
 pub(super) struct RowRules {
     pub(super) days: ReportDays,
+    /// See [`ReportDays::midnights_ms`].
+    pub(super) midnights_ms: Vec<i64>,
     /// Id of a fence.
     pub(super) fence: Option<String>,
     pub(super) places: PlaceNames,
@@ -78,24 +77,25 @@ impl RowRules {
         ReportPlace { lat, lon, name }
     }
 
-    /// A trip belongs to the period in which it begins, so that no two reports count it.
-    fn has(&self, trip: &Trip) -> bool {
-        self.is_during(trip.start)
-            && (self.is_there(trip.start) || trip.end.is_some_and(|end| self.is_there(end)))
+    pub(super) fn touches_fence(&self, trip: &Trip) -> bool {
+        self.is_there(trip.start) || trip.end.is_some_and(|end| self.is_there(end))
     }
 
+    /// A trip belongs to the period in which it begins, so that no two reports list it.
     pub(super) fn trip_rows(&self, trips: &[Trip]) -> Vec<TripRow> {
         let row = |trip: &Trip| TripRow {
             departure: trip.start.ts,
             origin: self.place(trip.start.lat, trip.start.lon),
             arrival: trip.end.map(|end| end.ts),
             destination: trip.end.map(|end| self.place(end.lat, end.lon)),
-            duration_ms: duration_ms(trip),
+            duration_ms: trip.end.map(|end| end.ts - trip.start.ts),
             distance_m: trip.distance_m,
+            carried: trip.carried,
+            estimated: trip.estimated,
         };
         trips
             .iter()
-            .filter(|trip| self.has(trip))
+            .filter(|trip| self.is_during(trip.start) && self.touches_fence(trip))
             .map(row)
             .collect()
     }
@@ -107,7 +107,8 @@ impl RowRules {
             let moved_ms = end.ts + 1000 * trip.stop_s.unwrap_or(0);
             let moved_ms = Some(moved_ms).filter(|ms| *ms > self.days.until_ms + DAY_MS);
             let departure = trips.get(at + 1).map(|next| next.start.ts).or(moved_ms);
-            Some(StopRow {
+            // A driven way and a carried one may follow each other without a stop.
+            (departure != Some(end.ts)).then(|| StopRow {
                 place: self.place(end.lat, end.lon),
                 arrival: end.ts,
                 departure,
@@ -115,22 +116,6 @@ impl RowRules {
             })
         };
         trips.iter().enumerate().filter_map(row).collect()
-    }
-
-    pub(super) fn day_rows(&self, trips: &[Trip]) -> Vec<DayRow> {
-        let mut by_date: BTreeMap<Date, Vec<&Trip>> = BTreeMap::new();
-        for trip in trips.iter().filter(|trip| self.has(trip)) {
-            let date = self.days.date_of(trip.start.ts);
-            by_date.entry(date).or_default().push(trip);
-        }
-        let row = |(date, of_day): (Date, Vec<&Trip>)| DayRow {
-            date: date.to_string(),
-            first_departure: of_day[0].start.ts,
-            trips: of_day.len(),
-            driving_ms: of_day.iter().copied().filter_map(duration_ms).sum(),
-            distance_m: of_day.iter().map(|trip| trip.distance_m).sum(),
-        };
-        by_date.into_iter().map(row).collect()
     }
 
     pub(super) fn speeding_rows(&self, alerts: &[EpisodeAlert]) -> Vec<SpeedingRow> {
@@ -159,26 +144,21 @@ pub(super) fn visit_rows(alerts: &[EpisodeAlert]) -> Vec<VisitRow> {
     episodes(alerts).into_iter().map(row).collect()
 }
 
-/// The number of vehicles of each group, and the sums of their days.
-pub(super) fn group_rows(vehicles: Vec<VehicleReport>) -> Vec<GroupRow> {
-    let mut groups: BTreeMap<Option<String>, GroupRow> = BTreeMap::new();
-    for vehicle in vehicles {
-        let sums = groups.entry(vehicle.group).or_default();
-        sums.vehicles += 1;
-        for day in vehicle.days {
-            sums.trips += day.trips;
-            sums.driving_ms += day.driving_ms;
-            sums.distance_m += day.distance_m;
-        }
-    }
-    let groups = groups.into_iter();
-    groups
-        .map(|(group, sums)| GroupRow { group, ..sums })
-        .collect()
-}
-
-fn duration_ms(trip: &Trip) -> Option<i64> {
-    trip.end.map(|end| end.ts - trip.start.ts)
+/// The crossings of one fence: those of the track up to the first alert, and then the alerts.
+pub(super) fn with_earlier_crossings(
+    mut of_track: Vec<EpisodeAlert>,
+    alerts: Vec<EpisodeAlert>,
+) -> Vec<EpisodeAlert> {
+    of_track.retain(|crossing| {
+        alerts
+            .first()
+            .is_none_or(|first| crossing.ts_ms < first.ts_ms)
+    });
+    // A vehicle that was inside when the fence was added has not entered it a second time.
+    let pair = of_track.last().zip(alerts.first());
+    let is_repeated = pair.is_some_and(|(last, first)| last.is_beginning == first.is_beginning);
+    of_track.extend(alerts.into_iter().skip(usize::from(is_repeated)));
+    of_track
 }
 
 /// Joins each beginning with the next end in the same fence.
@@ -222,6 +202,7 @@ mod tests {
                 until_ms: 9999,
                 zone: TimeZone::UTC,
             },
+            midnights_ms: Vec::new(),
             fence: None,
             places: PlaceNames::default(),
         };
@@ -239,11 +220,8 @@ mod tests {
             carried: false,
             estimated: false,
         });
-        let day = &rules.day_rows(&trips)[0];
-        assert_eq!(
-            (day.trips, day.driving_ms, day.distance_m),
-            (2, 1000, 1000.0)
-        );
+        let departures = rules.trip_rows(&trips).into_iter().map(|row| row.departure);
+        assert_eq!(Vec::from_iter(departures), [5000, 8000]);
         let stops = rules.stop_rows(&trips).into_iter();
         let stops: Vec<_> = stops.map(|row| (row.arrival, row.departure)).collect();
         assert_eq!(stops, [(2000, Some(5000)), (6000, Some(8000))]);

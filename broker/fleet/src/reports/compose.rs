@@ -18,7 +18,9 @@ use super::read::calculate;
 use super::rows::{FleetReport, VehicleReport};
 use super::schedule::{ReportPeriod, ReportSchedule};
 use super::tables::ReportTable;
-use crate::notifications::{ChannelError, Channels, OutgoingMail, VehicleChoice, Wording};
+use crate::notifications::{
+    ChannelError, Channels, MessageLanguage, OutgoingMail, VehicleChoice, Wording,
+};
 use crate::saved::SavedKind as _;
 
 /// Why the mail of a report was not made.
@@ -125,6 +127,7 @@ fn write(
         file_name: format!("{kind}_{}.csv", period.name()),
         table: &table,
         words: &words,
+        has_decimal_comma: schedule.language != MessageLanguage::En,
     };
     letter.into_mail()
 }

@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan as _};
 
 use super::error::ReportError;
 
@@ -46,6 +46,15 @@ impl ReportDays {
         })
     }
 
+    /// The beginning of each day up to today, and the end of the period.
+    pub(super) fn midnights_ms(&self, now_ms: i64) -> Vec<i64> {
+        let dates = self.date_of(self.since_ms).series(1.day());
+        let starts = dates.map_while(|day| self.zone.to_timestamp(day.at(0, 0, 0, 0)).ok());
+        let starts_ms = starts.map(Timestamp::as_millisecond);
+        let begun = starts_ms.take_while(|ms| *ms <= self.until_ms.min(now_ms));
+        begun.chain([self.until_ms + 1]).collect()
+    }
+
     /// The day of a time in the period.
     pub(super) fn date_of(&self, ms: i64) -> Date {
         date_in(&self.zone, ms)
@@ -77,6 +86,10 @@ mod tests {
         let days = ReportDays::read(None, None, Some("Europe/Helsinki"), now_ms).unwrap();
         assert_eq!(days.since_ms, now_ms - HOUR_MS);
         assert_eq!(days.until_ms + 1 - days.since_ms, 25 * HOUR_MS);
+        assert_eq!(
+            days.midnights_ms(now_ms),
+            [days.since_ms, days.until_ms + 1]
+        );
     }
 
     #[test]

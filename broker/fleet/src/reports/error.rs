@@ -8,7 +8,7 @@ use meridian_queries::questions::QueryFailure;
 /// See the module. A text that begins with "must" continues the name of its parameter.
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
-    #[error("must be trips, stops, distance, visits, speeding or groups")]
+    #[error("must be trips, stops, distance, visits, speeding, groups or drivers")]
     UnknownKind,
     #[error("must be the name of a time zone, such as Europe/Helsinki")]
     UnknownZone,

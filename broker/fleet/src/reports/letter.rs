@@ -15,6 +15,8 @@ pub(super) struct ReportLetter<'a> {
     pub(super) file_name: String,
     pub(super) table: &'a ReportTable,
     pub(super) words: &'a Wording,
+    /// The spreadsheets of the recipients expect decimal commas, and semicolons between fields.
+    pub(super) has_decimal_comma: bool,
 }
 
 impl ReportLetter<'_> {
@@ -47,18 +49,27 @@ impl ReportLetter<'_> {
         if self.table.rows.is_empty() {
             return Vec::new();
         }
-        let shown = |(cell, (_, measure)): (&ReportCell, &(&str, ColumnMeasure))| match cell {
+        let shown = |(cell, (key, measure)): (&ReportCell, &(&str, ColumnMeasure))| match cell {
+            ReportCell::Unknown if *measure == ColumnMeasure::Time => {
+                words.text(&format!("{key}.open"), &[])
+            }
             ReportCell::Unknown => String::new(),
             ReportCell::Text(text) => text.clone(),
             ReportCell::Number(value) => match measure {
                 ColumnMeasure::Time => words.time(*value as i64),
                 ColumnMeasure::Distance => words.distance(*value),
-                ColumnMeasure::Duration => words.duration(*value as i64),
+                ColumnMeasure::Duration => in_hours(*value as i64, words),
                 ColumnMeasure::Speed => words.speed(*value),
                 ColumnMeasure::Count | ColumnMeasure::Text => value.to_string(),
             },
         };
         let mut totals = self.table.totals();
+        for total in totals
+            .iter_mut()
+            .filter(|cell| **cell == ReportCell::Unknown)
+        {
+            *total = ReportCell::Text(String::new());
+        }
         totals[0] = ReportCell::Text(words.text("report.total", &[]));
         let rows = self.table.rows.iter().take(SHOWN_ROWS_MAX).chain([&totals]);
         let mut lines = vec![(columns.iter().map(|(key, _)| words.text(key, &[]))).collect()];
@@ -102,6 +113,7 @@ impl ReportLetter<'_> {
     fn csv(&self) -> csv::Result<Vec<u8>> {
         let mut file = Vec::from("\u{feff}");
         let mut writer = csv::WriterBuilder::new()
+            .delimiter(if self.has_decimal_comma { b';' } else { b',' })
             .terminator(csv::Terminator::CRLF)
             .from_writer(&mut file);
         let columns = &self.table.columns;
@@ -120,7 +132,8 @@ impl ReportLetter<'_> {
             }
             ReportCell::Number(value) => {
                 let size = self.unit(*measure).map_or(1.0, |(_, size)| size);
-                ((value / size * 1000.0).round() / 1000.0).to_string()
+                let amount = ((value / size * 1000.0).round() / 1000.0).to_string();
+                amount.replace('.', if self.has_decimal_comma { "," } else { "." })
             }
         };
         for row in &self.table.rows {
@@ -129,6 +142,20 @@ impl ReportLetter<'_> {
         writer.flush()?;
         drop(writer);
         Ok(file)
+    }
+}
+
+/// Offices count hours, also beyond a day.
+fn in_hours(ms: i64, words: &Wording) -> String {
+    let minutes = (ms + 500) / 60_000;
+    let part = |key, count: i64| words.text(key, &[("count", &count.to_string())]);
+    match minutes / 60 {
+        ..24 => words.duration(ms),
+        hours => format!(
+            "{} {}",
+            part("unit.h", hours),
+            part("unit.min", minutes % 60)
+        ),
     }
 }
 

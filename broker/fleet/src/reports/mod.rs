@@ -3,9 +3,11 @@
 //! `query ─► read ─► calculation ─► rows`. `requested` gives the rows to the API. For a `schedule`,
 //! the leader of the meta group runs the `sender`: `rows ─► tables ─► letter ─► mail server`.
 
+mod assignments;
 mod calculation;
 mod compose;
 mod days;
+mod distances;
 mod error;
 mod letter;
 mod operations;
@@ -23,7 +25,7 @@ mod turns;
 pub use days::ReportDays;
 pub use error::ReportError;
 pub use operations::{save_schedule, schedule_failures, test_schedule};
-pub use query::{ReportQuery, ReportVehicles};
+pub use query::{ListedVehicles, ReportQuery, ReportVehicles};
 pub use requested::ReportJson;
 pub use rows::FleetReport;
 pub use schedule::{ReportKind, ReportSchedule};

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
+use meridian_core::agreed::LogVersion;
 use meridian_node::node::Node;
 
 use super::compose::{ComposeError, compose, send};
-use super::schedule::ReportSchedule;
+use super::schedule::{ReportKind, ReportSchedule};
 use super::sent::SentReports;
 use crate::notifications::{
     Channels, DeliveryFailure, NotificationOptions, RuleRecipient, TestMessage,
 };
-use crate::saved::{SavedSettings, SavedSettingsError, WantedSettings, fence_id};
+use crate::saved::{RuleMistake, SavedSettings, SavedSettingsError, WantedSettings, fence_id};
 
 /// Adds or replaces a schedule. `options` must have a mail server.
 pub async fn save_schedule(
@@ -24,6 +25,12 @@ pub async fn save_schedule(
 ) -> Result<Arc<SavedSettings<ReportSchedule>>, SavedSettingsError> {
     let mut wanted = WantedSettings::new(node, scope, id, schedule)?;
     wanted.settings.check(options)?;
+    // A leader of release 0.3 could not read the schedule, and would send nothing.
+    let format = &node.broker.tracking.log_format;
+    if wanted.settings.report == ReportKind::Drivers && !format.may_write(LogVersion::V7).await {
+        let detail = "can be `drivers` only when all nodes run release 0.4 and have connected";
+        return Err(RuleMistake::new("/report", detail).into());
+    }
     if let Some(tenant) = &wanted.tenant
         && !wanted.settings.fence.is_empty()
     {

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, HashSet};
 use meridian_auth::Scope;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
-use meridian_queries::device_list::{DeviceCriteria, DeviceSelection};
+use meridian_queries::device_list::DeviceSelection;
 use meridian_queries::questions::QueryFailure;
+use meridian_shard::DeviceKeys;
 
+use super::assignments::{Assignment, DescribedDevice};
 use super::days::ReportDays;
 use super::rows::VehicleReport;
 use super::schedule::ReportKind;
-use crate::notifications::{KnownVehicle, VehicleChoice, known_vehicle};
+use crate::notifications::{KnownVehicle, VehicleChoice};
 
 /// The choices of a report.
 pub struct ReportQuery<'a> {
@@ -26,69 +28,99 @@ pub struct ReportQuery<'a> {
 pub enum ReportVehicles<'a> {
     /// By the patterns of a schedule.
     Matching(VehicleChoice<'a>),
-    /// By exact ids, each as `ID` or `REGION/ID`. An empty list sets no condition.
-    Listed {
-        devices: &'a [String],
-        group: Option<&'a str>,
-    },
+    Listed(ListedVehicles<'a>),
 }
 
-/// Vehicles by their keys, still without rows.
-pub(super) type ChosenVehicles = BTreeMap<String, VehicleReport>;
+/// The vehicles that a request names.
+pub struct ListedVehicles<'a> {
+    /// Exact ids, each as `ID` or `REGION/ID`. An empty list sets no condition.
+    pub devices: &'a [String],
+    /// Each device stands for its present vehicle, whichever device that vehicle has had.
+    pub same_vehicle: bool,
+    pub group: Option<&'a str>,
+    pub driver: Option<&'a str>,
+}
+
+/// The chosen times of each device, by its key.
+pub(super) type ChosenVehicles = BTreeMap<String, Vec<Assignment>>;
 
 impl ReportVehicles<'_> {
+    /// Selects by the names, the groups and the drivers that the devices had in the days.
     pub(super) async fn find(
         &self,
         node: &Node,
         scope: &Scope,
+        days: &ReportDays,
     ) -> Result<ChosenVehicles, QueryFailure> {
-        let (devices, group) = match self {
-            Self::Listed { devices, group } => (*devices, group.map(str::to_owned)),
-            Self::Matching(choice) => {
-                let all = DeviceSelection::all(scope);
-                return choose(node, all, |_, vehicle| choice.has(vehicle)).await;
-            }
-        };
-        let device_keys = node.cluster.agreed.device_keys();
-        let (mut keys, mut ids) = (HashSet::new(), HashSet::new());
-        for device in devices {
-            match device.split_once('/') {
-                // By its key, a device is also found after it has moved to another region.
-                Some((region, id)) => keys.insert(device_keys.key(region, id).into_owned()),
-                None => ids.insert(device.as_str()),
+        let (known, keys) = (&node.vehicles().all(), node.cluster.agreed.device_keys());
+        let (mut chosen, mut present) = (ChosenVehicles::new(), BTreeMap::new());
+        let (listed_keys, listed_ids) = self.keys_and_ids(keys);
+        let visit = |key: String, view: DeviceView| {
+            let device = DescribedDevice {
+                key: &key,
+                region: &view.region,
+                keys,
+                known,
             };
+            if listed_keys.contains(&key) || listed_ids.contains(device_name(&key)) {
+                present.insert(key.clone(), device.present());
+            }
+            let mut assignments = device.assignments(days);
+            assignments.retain(|one| self.allows(&one.vehicle));
+            chosen.insert(key, assignments);
+        };
+        DeviceSelection::all(scope).for_each(node, visit).await?;
+        if let Self::Listed(listed) = self
+            && !listed.devices.is_empty()
+        {
+            match listed.same_vehicle {
+                true => keep_same_vehicles(&mut chosen, &present),
+                false => chosen.retain(|key, _| present.contains_key(key)),
+            }
         }
-        let criteria = DeviceCriteria {
-            group,
-            ..DeviceCriteria::default()
-        };
-        let is_listed = |key: &str, vehicle: &KnownVehicle| {
-            devices.is_empty() || keys.contains(key) || ids.contains(&*vehicle.device)
-        };
-        choose(node, DeviceSelection::new(scope, criteria), is_listed).await
+        chosen.retain(|_, assignments| !assignments.is_empty());
+        Ok(chosen)
+    }
+
+    fn keys_and_ids(&self, rule: DeviceKeys) -> (HashSet<String>, HashSet<&str>) {
+        let (mut keys, mut ids) = (HashSet::new(), HashSet::new());
+        if let Self::Listed(listed) = self {
+            for device in listed.devices {
+                match device.split_once('/') {
+                    // By its key, a device is also found after it has moved to another region.
+                    Some((region, id)) => keys.insert(rule.key(region, id).into_owned()),
+                    None => ids.insert(device.as_str()),
+                };
+            }
+        }
+        (keys, ids)
+    }
+
+    fn allows(&self, vehicle: &VehicleReport) -> bool {
+        match self {
+            Self::Listed(ListedVehicles { group, driver, .. }) => {
+                (group.is_none() || *group == vehicle.group.as_deref())
+                    && (driver.is_none() || *driver == vehicle.driver.as_deref())
+            }
+            Self::Matching(choice) => choice.has(&KnownVehicle {
+                region: vehicle.region.clone(),
+                device: vehicle.device.clone(),
+                name: vehicle.name.clone(),
+                plate: vehicle.plate.clone(),
+                group: vehicle.group.clone(),
+            }),
+        }
     }
 }
 
-async fn choose(
-    node: &Node,
-    among: DeviceSelection,
-    is_chosen: impl Fn(&str, &KnownVehicle) -> bool,
-) -> Result<ChosenVehicles, QueryFailure> {
-    let mut chosen = BTreeMap::new();
-    let visit = |key: String, device: DeviceView| {
-        let known = known_vehicle(&node.cluster.meta.lock(), &device.region, device_name(&key));
-        if is_chosen(&key, &known) {
-            let vehicle = VehicleReport {
-                device: known.device,
-                region: known.region,
-                name: known.name,
-                plate: known.plate,
-                group: known.group,
-                ..VehicleReport::default()
-            };
-            chosen.insert(key, vehicle);
-        }
-    };
-    among.for_each(node, visit).await?;
-    Ok(chosen)
+/// `present` has the vehicles that the listed devices are in now, by their keys.
+fn keep_same_vehicles(chosen: &mut ChosenVehicles, present: &BTreeMap<String, VehicleReport>) {
+    let ids: HashSet<&String> = present.values().map(|now| &now.vehicle_id).collect();
+    for (key, assignments) in chosen {
+        assignments.retain(|Assignment { vehicle, .. }| {
+            // Without two plates to compare, another name may be that of the same vehicle.
+            let may_be_same = |now: &VehicleReport| now.plate.is_none() || vehicle.plate.is_none();
+            ids.contains(&vehicle.vehicle_id) || present.get(key).is_some_and(may_be_same)
+        });
+    }
 }

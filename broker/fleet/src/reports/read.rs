@@ -11,22 +11,26 @@ use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_geo_engine::AlertKind;
 use meridian_node::node::Node;
+use meridian_proto::v1::Alert;
 use meridian_queries::fences::VisibleFences;
+use meridian_queries::fences::new_fence::NewFence;
 use meridian_queries::history::{
-    self, EventOrder, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange, stored,
+    self, EventOrder, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange, figures, stored,
 };
 use meridian_queries::trips;
 use meridian_shard::history::DAY_MS;
 use meridian_shard::log;
 
-use super::calculation::{EpisodeAlert, RowRules, group_rows, visit_rows};
+use super::assignments::{Assignment, assign};
+use super::calculation::{EpisodeAlert, RowRules, visit_rows, with_earlier_crossings};
+use super::distances::{DaySlices, sums_by};
 use super::error::ReportError;
 use super::places::PlaceNames;
 use super::query::{ChosenVehicles, ReportQuery};
-use super::rows::{FleetReport, VehicleReport};
+use super::rows::{DriverRow, FleetReport, GroupRow, count_vehicles};
 use super::schedule::ReportKind;
 
-/// Trips or alerts of one report.
+/// Trips, days or alerts of one report.
 const ENTRIES_MAX: usize = 200_000;
 /// Tracks that are read at the same time. A read may wait for a write, or for another node.
 const READS_MAX: usize = 4;
@@ -49,11 +53,12 @@ pub(super) async fn calculate(
         vehicles,
         fence,
     } = query;
-    let chosen = vehicles.find(node, scope).await?;
-    let vehicle_count = chosen.len();
+    let chosen = vehicles.find(node, scope, &days).await?;
+    let vehicle_count = count_vehicles(chosen.values().flatten().map(|one| &one.vehicle));
     let fences = VisibleFences::read(node, scope);
     let places = runtime::blocking(move || PlaceNames::new(&fences)).await;
     let rules = Arc::new(RowRules {
+        midnights_ms: days.midnights_ms(runtime::wall_ms()),
         days,
         fence,
         places,
@@ -64,22 +69,35 @@ pub(super) async fn calculate(
         kind,
         rules: &rules,
     };
-    let mut found = match kind {
+    let found = match kind {
         ReportKind::Visits | ReportKind::Speeding => reader.rows_of_alerts(chosen).await?,
         _ => reader.rows_of_trips(chosen).await?,
     };
-    found.retain(VehicleReport::has_rows);
-    let (vehicles, groups) = match kind {
-        ReportKind::Groups => (Vec::new(), runtime::blocking(|| group_rows(found)).await),
-        _ => (found, Vec::new()),
-    };
-    Ok(FleetReport {
-        vehicles,
-        groups,
+    let report = FleetReport {
+        vehicles: found.into_iter().map(|one| one.vehicle).collect(),
+        groups: Vec::new(),
+        drivers: Vec::new(),
         vehicle_count,
         log_since: stored::complete_since_ms(node).filter(|ms| *ms > rules.days.since_ms),
         fence_name: (rules.fence.as_ref()).map(|id| rules.places.fence_name(id).to_owned()),
-    })
+    };
+    Ok(runtime::blocking(move || sorted_with_sums(report, kind)).await)
+}
+
+fn sorted_with_sums(mut report: FleetReport, kind: ReportKind) -> FleetReport {
+    let vehicles = &mut report.vehicles;
+    vehicles.retain(|vehicle| vehicle.first_ms().is_some());
+    vehicles.sort_by_cached_key(|vehicle| (vehicle.vehicle_id.clone(), vehicle.first_ms()));
+    if kind == ReportKind::Groups {
+        let sums = sums_by(vehicles, |vehicle| vehicle.group.clone()).into_iter();
+        report.groups = sums.map(|(group, sums)| GroupRow { group, sums }).collect();
+    } else if kind == ReportKind::Drivers {
+        let sums = sums_by(vehicles, |vehicle| vehicle.driver.clone()).into_iter();
+        report.drivers = sums
+            .map(|(driver, sums)| DriverRow { driver, sums })
+            .collect();
+    }
+    report
 }
 
 struct ReportReader<'a> {
@@ -90,65 +108,105 @@ struct ReportReader<'a> {
 }
 
 impl ReportReader<'_> {
-    async fn rows_of_trips(
-        &self,
-        chosen: ChosenVehicles,
-    ) -> Result<Vec<VehicleReport>, ReportError> {
-        let (kind, days) = (self.kind, &self.rules.days);
-        // The history cuts a trip at the start of the range. The last stop ends with a later trip.
-        let later_ms = if kind == ReportKind::Stops { DAY_MS } else { 0 };
-        let (since_ms, until_ms) = (days.since_ms - DAY_MS, days.until_ms + later_ms);
-        let reads = stream::iter(chosen).map(|(key, vehicle)| async move {
-            let trips = trips::by_key(self.node, self.scope, key, since_ms..=until_ms);
-            (vehicle, trips.await)
-        });
+    async fn rows_of_trips(&self, chosen: ChosenVehicles) -> Result<Vec<Assignment>, ReportError> {
+        let reads = stream::iter(chosen).map(|(key, own)| self.rows_of_track(key, own));
         let mut reads = reads.buffered(READS_MAX).boxed();
         let (mut found, mut count) = (Vec::new(), 0);
-        while let Some((mut vehicle, trips)) = reads.next().await {
-            let mut trips = trips?;
-            trips.retain(|trip| {
-                trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= days.since_ms)
-            });
-            if trips.is_empty() {
-                continue;
+        while let Some(own) = reads.next().await {
+            for one in own? {
+                count += one.vehicle.trips.len() + one.vehicle.stops.len() + one.vehicle.days.len();
+                found.push(one);
             }
-            count += trips.len();
             check_count(count)?;
-            let rules = Arc::clone(self.rules);
-            let with_rows = move || {
-                match kind {
-                    ReportKind::Trips => vehicle.trips = rules.trip_rows(&trips),
-                    ReportKind::Stops => vehicle.stops = rules.stop_rows(&trips),
-                    _ => vehicle.days = rules.day_rows(&trips),
-                }
-                vehicle
-            };
-            found.push(runtime::blocking(with_rows).await);
         }
         Ok(found)
     }
 
-    async fn rows_of_alerts(
+    /// Adds the trips, the stops or the days of one device to its assignments.
+    async fn rows_of_track(
         &self,
-        chosen: ChosenVehicles,
-    ) -> Result<Vec<VehicleReport>, ReportError> {
-        let mut by_key = self.alerts_by_key(&chosen).await?;
-        let mut found = Vec::new();
-        for (key, mut vehicle) in chosen {
-            let Some(alerts) = by_key.remove(&key) else {
-                continue;
-            };
-            let (kind, rules) = (self.kind, Arc::clone(self.rules));
-            let with_rows = move || {
-                match kind {
-                    ReportKind::Visits => vehicle.visits = visit_rows(&alerts),
-                    _ => vehicle.speeding = rules.speeding_rows(&alerts),
+        key: String,
+        mut own: Vec<Assignment>,
+    ) -> Result<Vec<Assignment>, HistoryQueryError> {
+        let (kind, days, rules) = (self.kind, &self.rules.days, Arc::clone(self.rules));
+        // The history cuts a trip at the start of the range. The last stop ends with a later trip.
+        let later_ms = if kind == ReportKind::Stops { DAY_MS } else { 0 };
+        let (since_ms, until_ms) = (days.since_ms - DAY_MS, days.until_ms + later_ms);
+        let mut trips =
+            trips::by_key(self.node, self.scope, key.clone(), since_ms..=until_ms).await?;
+        trips.retain(|trip| {
+            trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= days.since_ms)
+        });
+        let with_rows = move || {
+            let mut slices = None;
+            match kind {
+                ReportKind::Trips => {
+                    let rows = rules.trip_rows(&trips);
+                    assign(&mut own, rows, |row| row.departure, |to| &mut to.trips);
                 }
-                vehicle
+                ReportKind::Stops => {
+                    let rows = rules.stop_rows(&trips);
+                    assign(&mut own, rows, |row| row.arrival, |to| &mut to.stops);
+                }
+                _ => slices = Some(DaySlices::new(&rules, &own, &trips)),
+            }
+            (own, slices)
+        };
+        let (mut own, slices) = runtime::blocking(with_rows).await;
+        if let Some(slices) = slices {
+            let driven = figures::driven(self.node, self.scope, key, slices.bounds_ms.clone());
+            slices.assign(self.rules, &driven.await?, &mut own);
+        }
+        Ok(own)
+    }
+
+    async fn rows_of_alerts(&self, chosen: ChosenVehicles) -> Result<Vec<Assignment>, ReportError> {
+        let mut by_key = self.alerts_by_key(&chosen).await?;
+        let new_fence = self.new_fence().await?;
+        let (kind, mut found, mut count) = (self.kind, Vec::new(), 0);
+        for (key, mut own) in chosen {
+            let mut alerts = by_key.remove(&key).unwrap_or_default();
+            if let Some(fence) = &new_fence {
+                let of_track = fence.alerts_of(self.node, self.scope, &key).await?;
+                let crossings = of_track.iter().filter_map(|one| episode_alert(kind, one));
+                alerts = with_earlier_crossings(crossings.collect(), alerts);
+            }
+            if alerts.is_empty() {
+                continue;
+            }
+            count += alerts.len();
+            check_count(count)?;
+            let rules = Arc::clone(self.rules);
+            let with_rows = move || {
+                if kind == ReportKind::Visits {
+                    let rows = visit_rows(&alerts);
+                    assign(&mut own, rows, |row| row.entered, |to| &mut to.visits);
+                } else {
+                    let rows = rules.speeding_rows(&alerts);
+                    assign(&mut own, rows, |row| row.since, |to| &mut to.speeding);
+                }
+                own
             };
-            found.push(runtime::blocking(with_rows).await);
+            found.extend(runtime::blocking(with_rows).await);
         }
         Ok(found)
+    }
+
+    /// The chosen fence, if its alerts may lack visits. A new speed limit does not judge the past.
+    async fn new_fence(&self) -> Result<Option<NewFence>, HistoryQueryError> {
+        let fences = VisibleFences::read(self.node, self.scope);
+        let chosen = self.rules.fence.as_ref().and_then(|id| fences.get(id));
+        match chosen.filter(|_| self.kind == ReportKind::Visits) {
+            Some((_, fence)) => NewFence::find(self.node, Arc::clone(fence), self.period()).await,
+            None => Ok(None),
+        }
+    }
+
+    fn period(&self) -> TimeRange {
+        TimeRange {
+            since_ms: self.rules.days.since_ms,
+            until_ms: self.rules.days.until_ms,
+        }
     }
 
     async fn alerts_by_key(
@@ -186,20 +244,13 @@ impl ReportReader<'_> {
         key: Option<&str>,
         cursor: Option<String>,
     ) -> Result<history::EventPage<(String, EpisodeAlert)>, HistoryQueryError> {
-        let (beginning, end) = match self.kind {
-            ReportKind::Visits => (AlertKind::GeofenceEnter, AlertKind::GeofenceExit),
-            _ => (AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd),
-        };
-        let (days, fence) = (&self.rules.days, self.rules.fence.clone());
+        let (kind, fence) = (self.kind, self.rules.fence.clone());
         let request = HistoryRequest {
             events: match key {
                 Some(key) => StoredEvents::AlertsOfDevices(vec![key.to_owned()]),
                 None => StoredEvents::Alerts(fence.clone()),
             },
-            range: TimeRange {
-                since_ms: days.since_ms,
-                until_ms: days.until_ms,
-            },
+            range: self.period(),
             order: EventOrder::OldestFirst,
             cursor,
             limit: PAGE_ALERTS_MAX,
@@ -209,15 +260,23 @@ impl ReportReader<'_> {
             let log::event::Body::Alert(alert) = event.body.as_ref()? else {
                 return None;
             };
-            let is_of_kind = alert.r#type == beginning.as_str() || alert.r#type == end.as_str();
             let is_in = |id: &String| alert.fence.as_ref().is_some_and(|its| its.id == *id);
-            (is_of_kind && fence.as_ref().is_none_or(is_in)).then(|| {
-                let key = keys.key(&alert.region, &alert.device).into_owned();
-                (alert.ts_ms, (key, EpisodeAlert::new(alert, beginning)))
-            })
+            let found = episode_alert(kind, alert).filter(|_| fence.as_ref().is_none_or(is_in))?;
+            let key = keys.key(&alert.region, &alert.device).into_owned();
+            Some((alert.ts_ms, (key, found)))
         };
         history::page(self.node, self.scope, request, pick).await
     }
+}
+
+/// `None` unless the alert begins or ends a row of this kind of report.
+fn episode_alert(kind: ReportKind, alert: &Alert) -> Option<EpisodeAlert> {
+    let (beginning, end) = match kind {
+        ReportKind::Visits => (AlertKind::GeofenceEnter, AlertKind::GeofenceExit),
+        _ => (AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd),
+    };
+    let is_of_kind = alert.r#type == beginning.as_str() || alert.r#type == end.as_str();
+    is_of_kind.then(|| EpisodeAlert::new(alert, beginning))
 }
 
 /// A part of the entries would be a wrong report.

@@ -1,15 +1,19 @@
 //! The rows of the reports, as the API gives them.
 
+use std::collections::HashSet;
+
 use serde::Serialize;
 use utoipa::ToSchema;
 
 /// A report. Times are epoch milliseconds.
 #[derive(Serialize, ToSchema)]
 pub struct FleetReport {
-    /// The vehicles that have rows; empty in the report `groups`.
+    /// The vehicles that have rows. In the reports `groups` and `drivers`, they have their `days`.
     pub(super) vehicles: Vec<VehicleReport>,
     /// The rows of the report `groups`; empty in the others.
     pub(super) groups: Vec<GroupRow>,
+    /// The rows of the report `drivers`; empty in the others.
+    pub(super) drivers: Vec<DriverRow>,
     /// Number of the chosen vehicles, also those without rows.
     pub(super) vehicle_count: usize,
     /// The history before this time was deleted; null if it has the whole period.
@@ -20,9 +24,12 @@ pub struct FleetReport {
     pub(super) fence_name: Option<String>,
 }
 
-/// A vehicle as it is now, with its rows, oldest first. It has only the list of the chosen report.
+/// A device as it was described at the time of its rows, which are oldest first. Each change of the
+/// description begins another entry. An entry has only the list of the chosen report.
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct VehicleReport {
+    /// Equal in all entries of one vehicle, also if its device or its driver has changed.
+    pub(super) vehicle_id: String,
     pub(super) device: String,
     pub(super) region: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,6 +41,9 @@ pub(super) struct VehicleReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(super) group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) driver: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) trips: Vec<TripRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -68,6 +78,10 @@ pub(super) struct TripRow {
     #[schema(required)]
     pub(super) duration_ms: Option<i64>,
     pub(super) distance_m: f64,
+    /// The vehicle was on a ferry or a tow truck, so the way is no driving.
+    pub(super) carried: bool,
+    /// The device was silent when it left, so the departure is an estimate.
+    pub(super) estimated: bool,
 }
 
 /// The stop after a trip that ended in the period.
@@ -82,14 +96,16 @@ pub(super) struct StopRow {
     pub(super) duration_ms: Option<i64>,
 }
 
-/// A row of the report `distance`: the sums of the trips that began on one day.
-#[derive(Serialize, ToSchema)]
+/// A row of the report `distance`: the driving of one day, without carried ways.
+#[derive(Default, Serialize, ToSchema)]
 pub(super) struct DayRow {
     /// Such as `2026-12-25`.
     pub(super) date: String,
+    /// If no trip began on the day: the beginning of the time of this row.
     pub(super) first_departure: i64,
+    /// Number of the trips that began on the day.
     pub(super) trips: usize,
-    /// Without a trip that goes on.
+    /// The time in motion.
     pub(super) driving_ms: i64,
     pub(super) distance_m: f64,
 }
@@ -125,13 +141,30 @@ pub(super) struct SpeedingRow {
     pub(super) duration_ms: Option<i64>,
 }
 
-/// The sums of the trips of a vehicle group.
-#[derive(Default, Serialize, ToSchema)]
+/// The sums of the days of a vehicle group.
+#[derive(Serialize, ToSchema)]
 pub(super) struct GroupRow {
     /// Null for the vehicles without a group.
     #[schema(required)]
     pub(super) group: Option<String>,
-    /// Number of its vehicles that drove.
+    #[serde(flatten)]
+    pub(super) sums: DrivingSums,
+}
+
+/// The sums of the days of a driver.
+#[derive(Serialize, ToSchema)]
+pub(super) struct DriverRow {
+    /// Null for the times without a driver.
+    #[schema(required)]
+    pub(super) driver: Option<String>,
+    #[serde(flatten)]
+    pub(super) sums: DrivingSums,
+}
+
+/// The driving of some vehicles.
+#[derive(Default, Serialize, ToSchema)]
+pub(super) struct DrivingSums {
+    /// Number of the vehicles that drove.
     pub(super) vehicles: usize,
     pub(super) trips: usize,
     pub(super) driving_ms: i64,
@@ -139,11 +172,20 @@ pub(super) struct GroupRow {
 }
 
 impl VehicleReport {
-    pub(super) fn has_rows(&self) -> bool {
-        !(self.trips.is_empty()
-            && self.stops.is_empty()
-            && self.days.is_empty()
-            && self.visits.is_empty()
-            && self.speeding.is_empty())
+    /// The time of the first row; `None` without rows.
+    pub(super) fn first_ms(&self) -> Option<i64> {
+        (self.trips.first().map(|row| row.departure))
+            .or(self.stops.first().map(|row| row.arrival))
+            .or(self.days.first().map(|row| row.first_departure))
+            .or(self.visits.first().map(|row| row.entered))
+            .or(self.speeding.first().map(|row| row.since))
     }
+}
+
+/// The number of different vehicles among these entries.
+pub(super) fn count_vehicles<'a>(entries: impl Iterator<Item = &'a VehicleReport>) -> usize {
+    entries
+        .map(|entry| &entry.vehicle_id)
+        .collect::<HashSet<_>>()
+        .len()
 }

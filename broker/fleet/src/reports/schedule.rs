@@ -54,6 +54,7 @@ pub enum ReportKind {
     Visits,
     Speeding,
     Groups,
+    Drivers,
 }
 
 /// `day`: each day, about the day before. `week`: each Monday, about the week before.
@@ -129,6 +130,7 @@ impl ReportKind {
             ReportKind::Visits => "visits",
             ReportKind::Speeding => "speeding",
             ReportKind::Groups => "groups",
+            ReportKind::Drivers => "drivers",
         }
     }
 }

@@ -2,11 +2,20 @@
 //! milliseconds.
 
 use super::rows::{
-    DayRow, FleetReport, GroupRow, ReportPlace, SpeedingRow, StopRow, TripRow, VehicleReport,
-    VisitRow,
+    DayRow, DrivingSums, FleetReport, ReportPlace, SpeedingRow, StopRow, TripRow, VehicleReport,
+    VisitRow, count_vehicles,
 };
 use super::schedule::ReportKind;
 use crate::notifications::Wording;
+
+/// A table has these columns only if one of its rows has a value there.
+const OPTIONAL_COLUMNS: [&str; 5] = [
+    "about.plate",
+    "about.group",
+    "about.driver",
+    "report.carried",
+    "report.remark",
+];
 
 /// The meaning of the numbers of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +40,8 @@ pub(super) struct ReportTable {
     /// The key of each title, with the measure.
     pub(super) columns: Vec<(&'static str, ColumnMeasure)>,
     pub(super) rows: Vec<Vec<ReportCell>>,
+    /// Number of the vehicles with rows. A vehicle with two drivers counts once.
+    vehicle_count: usize,
 }
 
 fn columns(kind: ReportKind) -> &'static [(&'static str, ColumnMeasure)] {
@@ -43,6 +54,8 @@ fn columns(kind: ReportKind) -> &'static [(&'static str, ColumnMeasure)] {
             ("report.destination", Text),
             ("report.duration", Duration),
             ("report.length", Distance),
+            ("report.carried", Distance),
+            ("report.remark", Text),
         ],
         ReportKind::Stops => &[
             ("report.place", Text),
@@ -56,7 +69,7 @@ fn columns(kind: ReportKind) -> &'static [(&'static str, ColumnMeasure)] {
             ("report.driving", Duration),
             ("report.length", Distance),
         ],
-        ReportKind::Groups => &[
+        ReportKind::Groups | ReportKind::Drivers => &[
             ("report.vehicles", Count),
             ("report.trips", Count),
             ("report.driving", Duration),
@@ -104,26 +117,60 @@ impl ReportTable {
         id_of: impl Fn(&VehicleReport) -> String,
         words: &Wording,
     ) -> Self {
-        let (first_titles, rows) = match kind {
+        let named = |name: &Option<String>, none: &str, sums: &DrivingSums| {
+            sum_cells(name.clone().unwrap_or_else(|| words.text(none, &[])), sums)
+        };
+        let (titles, rows) = match kind {
             ReportKind::Groups => {
-                let rows = report.groups.iter().map(|row| group_cells(row, words));
+                let rows = report.groups.iter();
+                let rows = rows.map(|row| named(&row.group, "group.none", &row.sums));
                 (vec!["about.group"], rows.collect())
             }
-            _ => with_vehicles(&report.vehicles, id_of),
+            ReportKind::Drivers => {
+                let rows = report.drivers.iter();
+                let rows = rows.map(|row| named(&row.driver, "report.noDriver", &row.sums));
+                (vec!["about.driver"], rows.collect())
+            }
+            _ => (
+                vec![
+                    "report.vehicle",
+                    "about.plate",
+                    "about.group",
+                    "about.driver",
+                ],
+                vehicle_rows(&report.vehicles, id_of, words),
+            ),
         };
-        let first = first_titles
-            .into_iter()
-            .map(|key| (key, ColumnMeasure::Text));
-        ReportTable {
+        let first = titles.into_iter().map(|key| (key, ColumnMeasure::Text));
+        let mut table = ReportTable {
             columns: first.chain(columns(kind).iter().copied()).collect(),
             rows,
+            vehicle_count: count_vehicles(report.vehicles.iter()),
+        };
+        table.remove_unused_columns();
+        table
+    }
+
+    fn remove_unused_columns(&mut self) {
+        for at in (1..self.columns.len()).rev() {
+            if OPTIONAL_COLUMNS.contains(&self.columns[at].0)
+                && self.rows.iter().all(|row| row[at] == ReportCell::Unknown)
+            {
+                self.columns.remove(at);
+                for row in &mut self.rows {
+                    row.remove(at);
+                }
+            }
         }
     }
 
     /// The sum of each column that has one.
     pub(super) fn totals(&self) -> Vec<ReportCell> {
         use ColumnMeasure::{Count, Distance, Duration};
-        let total = |(at, (_, measure)): (usize, &(&str, ColumnMeasure))| {
+        let total = |(at, (key, measure)): (usize, &(&str, ColumnMeasure))| {
+            if *key == "report.vehicles" {
+                return number(self.vehicle_count as f64);
+            }
             let values = self.rows.iter().map(|row| match row[at] {
                 ReportCell::Number(value) => value,
                 _ => 0.0,
@@ -134,42 +181,49 @@ impl ReportTable {
     }
 }
 
-/// Begins each row with the name of its vehicle, and with the plate and the group if any vehicle
-/// has one. Also returns the titles of these columns.
-fn with_vehicles(
-    vehicles: &[VehicleReport],
+/// Begins each row with the description of its vehicle. The vehicles are sorted by their names.
+fn vehicle_rows(
+    entries: &[VehicleReport],
     id_of: impl Fn(&VehicleReport) -> String,
-) -> (Vec<&'static str>, Vec<Vec<ReportCell>>) {
-    let titles = ["report.vehicle", "about.plate", "about.group"];
-    let cells = |of: &VehicleReport| {
-        let name = of.name.clone().unwrap_or_else(|| id_of(of));
-        [text(name), text(of.plate.clone()), text(of.group.clone())]
-    };
-    let is_known = |at: usize| (vehicles.iter()).any(|of| cells(of)[at] != ReportCell::Unknown);
-    let shown: Vec<usize> = (0..3).filter(|at| *at == 0 || is_known(*at)).collect();
+    words: &Wording,
+) -> Vec<Vec<ReportCell>> {
+    let name_of = |of: &VehicleReport| of.name.clone().unwrap_or_else(|| id_of(of));
+    let mut vehicles = Vec::from_iter(entries.chunk_by(|a, b| a.vehicle_id == b.vehicle_id));
+    vehicles.sort_by_cached_key(|entries| name_of(&entries[0]));
     let mut rows = Vec::new();
-    for vehicle in vehicles {
-        let cells = cells(vehicle);
-        let first = shown.iter().map(|at| cells[*at].clone());
+    for vehicle in vehicles.into_iter().flatten() {
+        let name = Some(name_of(vehicle));
+        let first = [&name, &vehicle.plate, &vehicle.group, &vehicle.driver];
+        let first = first.into_iter().cloned().map(text);
         // Only one of the lists has rows.
-        let own = (vehicle.trips.iter().map(trip_cells))
+        let own = (vehicle.trips.iter().map(|row| trip_cells(row, words)))
             .chain(vehicle.stops.iter().map(stop_cells))
             .chain(vehicle.days.iter().map(day_cells))
             .chain(vehicle.visits.iter().map(visit_cells))
             .chain(vehicle.speeding.iter().map(speeding_cells));
         rows.extend(own.map(|row| first.clone().chain(row).collect()));
     }
-    (shown.iter().map(|at| titles[*at]).collect(), rows)
+    rows
 }
 
-fn trip_cells(row: &TripRow) -> Vec<ReportCell> {
+/// A carried way has a column of its own, so that no sum counts it as driving.
+fn trip_cells(row: &TripRow, words: &Wording) -> Vec<ReportCell> {
+    let remark = match row {
+        TripRow { carried: true, .. } => Some("report.wasCarried"),
+        TripRow {
+            estimated: true, ..
+        } => Some("report.estimated"),
+        _ => None,
+    };
     vec![
         whole(row.departure),
         text(place_text(&row.origin)),
         whole(row.arrival),
         text(row.destination.as_ref().map(place_text)),
-        whole(row.duration_ms),
-        number(row.distance_m),
+        whole(row.duration_ms.filter(|_| !row.carried)),
+        number((!row.carried).then_some(row.distance_m)),
+        number(row.carried.then_some(row.distance_m)),
+        text(remark.map(|key| words.text(key, &[]))),
     ]
 }
 
@@ -211,10 +265,9 @@ fn speeding_cells(row: &SpeedingRow) -> Vec<ReportCell> {
     ]
 }
 
-fn group_cells(row: &GroupRow, words: &Wording) -> Vec<ReportCell> {
-    let no_group = || words.text("group.none", &[]);
+fn sum_cells(name: String, row: &DrivingSums) -> Vec<ReportCell> {
     vec![
-        text(row.group.clone().unwrap_or_else(no_group)),
+        text(name),
         number(row.vehicles as f64),
         number(row.trips as f64),
         whole(row.driving_ms),

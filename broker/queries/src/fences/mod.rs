@@ -1,5 +1,6 @@
 //! The fences that a scope covers, and the effects that other fences would have.
 
+pub mod new_fence;
 pub mod rehearsal;
 pub mod trial;
 

@@ -1,11 +1,12 @@
-//! Reads the figures of a device or a fence, for the periods that are closed.
+//! Reads the figures of a device or a fence: of closed periods, or between any moments.
 
 use meridian_auth::Scope;
 use meridian_node::node::Node;
 use meridian_proto::v1;
-use meridian_shard::history::{HOUR_MS, HistoryReader};
+use meridian_shard::history::{Driven, HOUR_MS, HistoryReader};
 use meridian_shard::log;
 
+use super::divided_period::DividedPeriod;
 use super::{HistoryQueryError, stored};
 
 /// Needs `device` or `fence`. With both, it asks for the stays of that device in that fence.
@@ -22,11 +23,13 @@ pub struct FiguresSearch {
 }
 
 impl FiguresSearch {
-    /// The figures of each period, oldest first.
+    /// The figures of each period, oldest first. `end_of_sum` gives the end of the day, the week
+    /// or the month of a time, and a period that reaches beyond that end comes in two parts.
     pub async fn read(
         self,
         node: &Node,
         scope: &Scope,
+        end_of_sum: impl Fn(i64) -> Option<i64> + Send + 'static,
     ) -> Result<Vec<v1::Figures>, HistoryQueryError> {
         let keys = match &self.device {
             Some(device) => {
@@ -36,20 +39,41 @@ impl FiguresSearch {
         };
         let scope = scope.clone();
         let find = move |history: &HistoryReader<'_>| {
-            let (mut periods, region) = (self.periods(history, keys), self.region.as_ref());
-            periods.retain(|figures| {
-                scope.has_region(&figures.region)
-                    && region.is_none_or(|region| *region == figures.region)
-                    && figures.ends_ms > self.since_ms
-            });
-            periods.sort_by_key(|figures| figures.starts_ms);
-            periods
+            let is_wanted = &|its: &str| {
+                scope.has_region(its) && self.region.as_deref().is_none_or(|region| region == its)
+            };
+            let keys = keys.as_deref();
+            let mut periods = self.periods(history, keys);
+            periods.retain(|figures| is_wanted(&figures.region));
+            periods.sort_by_key(|figures| (figures.starts_ms, figures.ends_ms));
+            let mut parts = Vec::new();
+            for rows in
+                periods.chunk_by(|a, b| (a.starts_ms, a.ends_ms) == (b.starts_ms, b.ends_ms))
+            {
+                let inside = end_of_sum(rows[0].starts_ms).filter(|ms| *ms < rows[0].ends_ms);
+                let Some(at_ms) = inside else {
+                    parts.extend_from_slice(rows);
+                    continue;
+                };
+                let period = DividedPeriod {
+                    rows,
+                    at_ms,
+                    is_wanted,
+                };
+                parts.extend(match &self.fence {
+                    Some(fence) => period.of_fence(history, fence, keys),
+                    None => period.of_devices(history, keys.unwrap_or_default()),
+                });
+            }
+            parts.retain(|part| part.ends_ms > self.since_ms && part.starts_ms < self.until_ms);
+            parts.sort_by_key(|part| part.starts_ms);
+            parts
         };
         stored::read(node, find).await
     }
 
     /// The stored figures of the devices with these keys, or else of the fence.
-    fn periods(&self, history: &HistoryReader<'_>, keys: Option<Vec<String>>) -> Vec<v1::Figures> {
+    fn periods(&self, history: &HistoryReader<'_>, keys: Option<&[String]>) -> Vec<v1::Figures> {
         let (times, mut periods) = (
             self.since_ms.saturating_sub(HOUR_MS)..self.until_ms,
             Vec::new(),
@@ -66,7 +90,7 @@ impl FiguresSearch {
             return periods;
         };
         for key in keys {
-            history.device_periods(&key, &times, &mut |figures, stays| {
+            history.device_periods(key, &times, &mut |figures, stays| {
                 let Some(fence) = &self.fence else {
                     periods.push(figures);
                     return true;
@@ -78,6 +102,22 @@ impl FiguresSearch {
         }
         periods
     }
+}
+
+/// The driving of the device with this key between each two neighbours of `bounds_ms`.
+pub async fn driven(
+    node: &Node,
+    scope: &Scope,
+    key: String,
+    bounds_ms: Vec<i64>,
+) -> Result<Vec<Driven>, HistoryQueryError> {
+    let scope = scope.clone();
+    let read = move |history: &HistoryReader<'_>| {
+        history
+            .of_device(&key)
+            .driven(&bounds_ms, &|region| scope.has_region(region))
+    };
+    stored::read(node, read).await
 }
 
 /// The figures of a device's stay in one fence.

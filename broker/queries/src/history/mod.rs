@@ -4,6 +4,7 @@
 //! `request ─► paging ─► stored, or events and newest ─► page`.
 
 pub mod alerts;
+mod divided_period;
 mod error;
 pub(crate) mod event_log;
 pub(crate) mod events;

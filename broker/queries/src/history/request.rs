@@ -29,7 +29,7 @@ pub struct TimeRange {
 }
 
 impl TimeRange {
-    pub(super) fn has(self, ts_ms: i64) -> bool {
+    pub(crate) fn has(self, ts_ms: i64) -> bool {
         (self.since_ms..=self.until_ms).contains(&ts_ms)
     }
 }
