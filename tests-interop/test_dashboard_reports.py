@@ -22,13 +22,13 @@ import pytest
 from conftest import Broker, configure
 from playwright.sync_api import Page, expect
 from test_dashboard import first_entries, send, wait_for_history
-from test_figures import Fix, distance_m
+from test_figures import DAY_MS, Fix, distance_m
 
 DATA = pathlib.Path(__file__).parent.parent / "testdata/geo"
 ZONE = zoneinfo.ZoneInfo("America/St_Johns")
 TODAY = datetime.datetime.now(ZONE).date()
 WEEK = [TODAY - datetime.timedelta(days=ago) for ago in range(9, 2, -1)]
-STOP_RADIUS_M, STOP_AFTER_MS, LIMIT_MPS = 100, 300_000, 12
+STOP_RADIUS_M, STOP_AFTER_MS, LIMIT_MPS, UNSEEN_MPS = 100, 300_000, 12, 10
 FORMULA = '=SUM(1;2)<"ä">'
 # The hour at which each vehicle begins its day. One of them drives over midnight.
 SHIFTS = {"van-1": 6, "van-2": 9, "night-3": 20, "van-4": 11, FORMULA: 7}
@@ -79,8 +79,9 @@ def trips_of(track: list[Fix]) -> Iterator[Trip]:
     anchor, start = 0, (0, track[0].ts)
     for at, fix in enumerate(track):
         if distance_m(track[anchor], fix) > STOP_RADIUS_M:
-            # A vehicle that was switched off has left shortly before its first position.
-            start = start or (at - 1, max(track[at - 1].ts, fix.ts - STOP_AFTER_MS))
+            # A vehicle that was switched off has left in time for its first position.
+            unseen_ms = max(STOP_AFTER_MS, int(distance_m(track[at - 1], fix) / UNSEEN_MPS) * 1000)
+            start = start or (at - 1, max(track[at - 1].ts, fix.ts - unseen_ms))
             anchor = at
         elif start and fix.ts - track[anchor].ts >= STOP_AFTER_MS:
             way = track[start[0]:anchor + 1]
@@ -89,6 +90,17 @@ def trips_of(track: list[Fix]) -> Iterator[Trip]:
                 way_m = sum(itertools.starmap(distance_m, itertools.pairwise(way)))
                 yield Trip(start[1], track[anchor].ts, way_m, way[0], fix)
             start = None
+
+
+def kilometres_on(day: datetime.date, track: list[Fix]) -> float:
+    """Each step is divided among the days in proportion to its time, over a day at most."""
+    since_ms, until_ms = moment_ms(day), moment_ms(day + datetime.timedelta(days=1))
+    metres = 0.0
+    for before, fix in itertools.pairwise(track):
+        left_ms = max(before.ts, fix.ts - DAY_MS)
+        if (inside_ms := min(fix.ts, until_ms) - max(left_ms, since_ms)) > 0:
+            metres += distance_m(before, fix) * inside_ms / (fix.ts - left_ms)
+    return metres / 1000
 
 
 def is_in(circle: str, fix: Fix) -> bool:
@@ -186,13 +198,16 @@ def test_reports_equal_an_independent_calculation(
         abs=0.002)
     expect(page.get_by_role("status").filter(has_text="rows")).to_have_text(f"{len(trips)} rows")
 
-    kilometres = collections.Counter()
-    for name, trip in trips:
-        day = datetime.datetime.fromtimestamp(trip.since_ms // 1000, ZONE).date()
-        kilometres[name, str(day)] += trip.way_m / 1000
+    kilometres = {(name, str(day)): kilometres_on(day, TRACKS[name])
+                  for name, day in itertools.product(TRACKS, days)}
     assert {(row["Vehicle"], row["Day"]): float(row["Distance (km)"])
-            for row in rows_of(page, "Distances")} == pytest.approx(dict(kilometres), abs=0.01)
-    expect(page.locator("tfoot")).to_contain_text(f"{kilometres.total():,.0f} km")
+            for row in rows_of(page, "Distances")} == pytest.approx(kilometres, abs=0.01)
+    for part in "tfoot", ".report-overview":
+        expect(page.locator(part)).to_contain_text(f"{sum(kilometres.values()):,.0f} km")
+    page.get_by_role("button", name="Sums for each vehicle").click()
+    page.get_by_role("button", name="Sort by: Distance").click()
+    farthest = sorted(TRACKS, key=lambda name: -sum(kilometres[name, str(day)] for day in days))
+    expect(page.get_by_role("rowheader")).to_have_text([*farthest, "Total"])
 
     assert {(row["Vehicle"], ms(row["Arrival"]), ms(row["Departure"]))
             for row in rows_of(page, "Stops")} == {
@@ -217,10 +232,12 @@ def test_the_page_calculates_the_same_rows_if_a_node_lacks_the_route(
     of_node, of_browser = (open_report(node, open_page, WEEK[2:4]) for _ in range(2))
     of_browser.route("**/api/v1/reports/*", lambda route: route.fulfill(status=404, json={}))
     # The page has already read the trips, so they come last.
-    for report in "Stops", "Distances", "Visits", "Speeding", "By group", "Trips":
+    for report in "Stops", "Visits", "Speeding", "Trips":
         lines = [sorted(download(page, report, "CSV").splitlines())
                  for page in (of_node, of_browser)]
         assert lines[0] == lines[1] and len(lines[0]) > 1, report
+    assert rows_of(of_browser, "Distances")
+    expect(of_browser.get_by_text("a trip counts for its first day")).to_be_visible()
 
 
 @pytest.mark.parametrize(("status", "problem", "text"), [
@@ -260,6 +277,8 @@ def test_files_and_paper_have_all_rows(node: Broker, open_page: OpenPage) -> Non
     texts = ["".join(text.itertext())
              for text in ElementTree.fromstring(book.read("xl/sharedStrings.xml"))]
     cells = [[cell.findtext("{*}v") for cell in row] for row in sheet.findall(".//{*}row")[1:]]
+    *cells, sums = filter(None, cells)
+    assert texts[int(sums[0])] == "Total"
     assert sheet.find(".//{*}f") is None
     epoch = datetime.datetime(1899, 12, 30)
     assert [(texts[int(name)], epoch + datetime.timedelta(seconds=round(float(days) * 86_400)))
@@ -297,7 +316,7 @@ def test_a_row_leads_to_its_trip_and_both_give_pictures(
     expect(trip).to_contain_text(f"{origin} to {destination}")
     expect(trip).to_have_attribute("aria-pressed", "true")
     trip.click()
-    expect(page.locator(".ends")).to_contain_text("11:59")
+    expect(trip).to_have_attribute("aria-pressed", "false")
     if "MERIDIAN_PICTURES" in os.environ:
         page.wait_for_selector(".map[data-ready]")
         # The last details of the map. They matter for the picture only.

@@ -28,7 +28,7 @@ from test_dashboard_reports import (
 
 DAY_MS = 86_400_000
 REPORTS = {"trips": "Trips", "stops": "Stops", "distance": "Distances", "visits": "Visits",
-           "speeding": "Speeding", "groups": "By group"}
+           "speeding": "Speeding", "groups": "By group", "drivers": "By driver"}
 
 
 def noon() -> datetime.datetime:
@@ -65,7 +65,7 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
         wait_for_history(node, "van-1")
         change(node, "POST", "fences", {"type": "FeatureCollection", "features": FENCES})
         change(node, "PUT", "vehicles/van-1", {"name": "Courier", "plate": "A-1", "group": "North"})
-        change(node, "PUT", "vehicles/van-2", {"group": "North"})
+        change(node, "PUT", "vehicles/van-2", {"group": "North", "driver": "Early shift"})
         send_tracks(node, tracks)
         for name, track in tracks.items():
             device, since_ms = urllib.parse.quote(name), list(trips_of(track))[-1].until_ms

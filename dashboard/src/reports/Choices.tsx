@@ -1,6 +1,6 @@
 // The form of a report: its kind, its period, its vehicles and its fence.
 
-import { useId, useState } from 'react';
+import { useId, useMemo, useState } from 'react';
 
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
@@ -24,9 +24,11 @@ interface Props {
 }
 
 export function Choices({ request, onChange }: Props) {
-  const { session } = useShared();
   const { t } = useWords();
-  const fences = useValue(session.fences);
+  const [isOpen, setOpen] = useState(false);
+  const count = [request.group, request.driver, request.fence, ...request.vehicles].filter(
+    Boolean,
+  ).length;
   return (
     <div className="choices">
       <div className="chips" role="group" aria-label={t('report.kind')}>
@@ -41,6 +43,26 @@ export function Choices({ request, onChange }: Props) {
           </button>
         ))}
       </div>
+      <button
+        type="button"
+        className="phone-only"
+        aria-expanded={isOpen}
+        onClick={() => setOpen(!isOpen)}
+      >
+        {t('report.filters')}
+        {count > 0 && ` (${count})`} <Icon name="next" size={16} />
+      </button>
+      <Filters request={request} onChange={onChange} />
+    </div>
+  );
+}
+
+function Filters({ request, onChange }: Props) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const fences = useValue(session.fences);
+  return (
+    <div className="choices">
       <div className="fields">
         <Days request={request} onChange={onChange} />
         <GroupSelect
@@ -48,6 +70,7 @@ export function Choices({ request, onChange }: Props) {
           none={t('group.all')}
           onChange={(group) => onChange({ group, vehicles: [] })}
         />
+        <DriverSelect request={request} onChange={onChange} />
         <label className="field">
           {t('report.fence')}
           <select
@@ -69,6 +92,31 @@ export function Choices({ request, onChange }: Props) {
         group={request.group}
       />
     </div>
+  );
+}
+
+/** It offers the present drivers. The report by driver leads to the others. */
+function DriverSelect({ request: { driver }, onChange }: Props) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const { descriptions } = useValue(session.fleet.snapshot);
+  const offered = useMemo(() => {
+    const all = new Set([driver, ...[...descriptions.values()].map((one) => one.driver ?? '')]);
+    return [...all].filter(Boolean).sort(new Intl.Collator(undefined, { numeric: true }).compare);
+  }, [descriptions, driver]);
+  if (!offered.length) return null;
+  return (
+    <label className="field">
+      {t('about.driver')}
+      <select value={driver} onChange={({ target }) => onChange({ driver: target.value })}>
+        <option value="">{t('report.allDrivers')}</option>
+        {offered.map((name) => (
+          <option key={name} value={name}>
+            {name}
+          </option>
+        ))}
+      </select>
+    </label>
   );
 }
 

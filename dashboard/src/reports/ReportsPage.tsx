@@ -2,9 +2,11 @@
 
 import { useEffect, useMemo, useRef, useState } from 'react';
 
+import { useNearTown } from '../addresses/useNearTown';
 import { Refused, Unreachable } from '../api/client';
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
+import type { Place } from '../fences/places';
 import { dateOf, spanOf } from '../i18n/calendar';
 import type { Translate } from '../i18n/text';
 import { ReportMail } from '../notifications/ReportMail';
@@ -16,6 +18,7 @@ import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { save } from '../ui/save';
 import { Choices } from './Choices';
+import { Overview } from './Overview';
 import { ReportTable } from './ReportTable';
 import { type Subject, TooLarge } from './readEach';
 import { type ReportRequest, queryOfRequest, requestOf } from './request';
@@ -53,43 +56,60 @@ function failureOf(problem: unknown, t: Translate): string {
   return t(isOfNode ? 'report.failed' : 'report.notSaved', { reason: messageOf(problem) });
 }
 
-function Report({ request }: { request: ReportRequest }) {
+/** The vehicles of this moment: the report is not read again for each new vehicle. */
+function useSubject({ vehicles: chosen, group, driver, from, to }: ReportRequest): Subject {
   const { session } = useShared();
-  const { t, format, zone } = useWords();
-  const { name, from, to } = request;
-  // The vehicles of this moment: the report is not read again for each new vehicle.
+  const { zone } = useWords();
   const [subject] = useState<Subject>(() => {
     const { keys, vehicles, descriptions } = session.fleet.snapshot.get();
-    const wanted = (request.vehicles.length ? request.vehicles : keys).filter(
-      (key) => !request.group || descriptions.get(key)?.group === request.group,
-    );
+    const matches = (key: string) =>
+      (!group || descriptions.get(key)?.group === group) &&
+      (!driver || descriptions.get(key)?.driver === driver);
+    const wanted = chosen.length ? chosen : keys.filter(matches);
     return {
       vehicles: wanted.flatMap((key) => vehicles.get(key) ?? []),
       span: spanOf(from, to, zone),
     };
   });
+  return subject;
+}
+
+function Report({ request }: { request: ReportRequest }) {
+  const { session } = useShared();
+  const { t, format } = useWords();
+  const { name, from, to } = request;
+  const subject = useSubject(request);
   const { report, share, problem, isWaiting, begin } = useReport(request, subject);
   const { vehicles: order } = subject;
   const { keyForm } = session.fleet;
   const { addressOf, waiting, note } = useReportAddresses(report, { order, keyForm });
-  const table = useMemo(
-    () => report && tableOf(name, report, { order, keyForm, addressOf, noGroup: t('group.none') }),
-    [report, name, order, keyForm, addressOf, t],
-  );
+  const nearTown = useNearTown(useValue(session.fences));
+  const table = useMemo(() => {
+    const inWords = (place: Place) => addressOf(place) ?? nearTown(place);
+    return report && tableOf(request, report, { order, keyForm, addressOf: inWords, t });
+  }, [report, request, order, keyForm, addressOf, nearTown, t]);
   const days = from === to ? format.day(from) : `${format.day(from)} – ${format.day(to)}`;
   const title = `${t(`report.${name}`)}, ${days}`;
   const notes = useNotes(request, subject, report).concat(note ?? []);
+  const hasRows = table !== undefined && table.rows.length > 0;
   const isEmpty = table?.rows.length === 0 && report?.log_since === null;
   return (
     <section>
       <div className="title">
         <h2>{title}</h2>
-        {table && (
-          <Outputs request={request} subject={subject} table={table} notes={[title, ...notes]} />
+        {report && (
+          <Outputs
+            request={request}
+            subject={subject}
+            // Files keep the coordinates, which are exact.
+            makeTable={() => tableOf(request, report, { order, keyForm, addressOf, t })}
+            notes={[title, ...notes]}
+          />
         )}
       </div>
-      <p className="quiet">{notes.join(' ')}</p>
-      <p role="status">
+      {report && hasRows && <Overview request={request} report={report} table={table} />}
+      <p className="quiet report-notes">{notes.join(' ')}</p>
+      <p role="status" className={hasRows && !waiting ? 'hidden' : undefined}>
         {table && (isEmpty ? t('report.empty') : t('report.rows', { count: table.rows.length }))}
         {!table && !isWaiting && t('loading')}
         {waiting > 0 && ` – ${t('address.waiting', { count: waiting })}`}
@@ -103,7 +123,7 @@ function Report({ request }: { request: ReportRequest }) {
           </button>
         </p>
       )}
-      {table && table.rows.length > 0 && <ReportTable title={title} table={table} />}
+      {hasRows && <ReportTable name={name} title={title} table={table} />}
     </section>
   );
 }
@@ -126,7 +146,8 @@ function useNotes(request: ReportRequest, { vehicles }: Subject, report?: ShownR
       : t(ofAll, { count: report?.vehicle_count ?? vehicles.length, group: request.group }),
     unknown.length > 0 && t('report.unknown', { names: unknown.join(', ') }),
     request.fence && t('report.inFence', { fence: fence ? nameOf(fence) : request.fence }),
-    t(`report.${request.name}.rule`),
+    request.driver && t('report.ofDriver', { driver: request.driver }),
+    t(report?.isOfOldNode ? 'report.ofOldNode' : `report.${request.name}.rule`),
     t('zone.note', { zone }),
   ].filter((note): note is string => Boolean(note));
 }
@@ -134,11 +155,12 @@ function useNotes(request: ReportRequest, { vehicles }: Subject, report?: ShownR
 interface OutputsProps {
   request: ReportRequest;
   subject: Subject;
-  table: Table;
+  makeTable: () => Table;
   notes: string[];
 }
 
-function Outputs({ request: { name, from, to }, subject, table, notes }: OutputsProps) {
+function Outputs({ request: { name, from, to }, subject, makeTable, notes }: OutputsProps) {
+  const { session } = useShared();
   const words = useWords();
   const { t } = words;
   const [share, setShare] = useState<number | null>(null);
@@ -147,9 +169,11 @@ function Outputs({ request: { name, from, to }, subject, table, notes }: Outputs
   useEffect(() => () => stop.current?.abort(), []);
   const make = async (kind: 'csv' | 'xlsx' | 'gpx', signal: AbortSignal) => {
     const { csvOf, gpxOf, xlsxOf } = await import('./files');
-    if (kind === 'gpx')
-      return gpxOf(await readTracks({ ...subject, signal, onProgress: setShare }));
-    return kind === 'csv' ? csvOf(table, words) : xlsxOf(table, notes, words);
+    if (kind === 'csv') return csvOf(makeTable(), words);
+    if (kind === 'xlsx') return xlsxOf(makeTable(), notes, words);
+    const { descriptions } = session.fleet.snapshot.get();
+    const nameOfKey = (key: string) => descriptions.get(key)?.name ?? key;
+    return gpxOf(await readTracks({ ...subject, signal, onProgress: setShare }, nameOfKey));
   };
   const download = async (kind: 'csv' | 'xlsx' | 'gpx') => {
     // The buttons stay enabled, and so keep the focus.

@@ -15,13 +15,16 @@ export async function readReport(
   zone: string,
   { vehicles, signal }: Reading,
 ): Promise<FleetReport> {
-  const { name, from, to, group, fence } = request;
+  const { name, from, to, group, driver, fence } = request;
   const query = new URLSearchParams({ from, to, time_zone: zone });
   if (group) query.set('group', group);
+  if (driver) query.set('driver', driver);
   if (fence) query.set('fence', fence);
   if (request.vehicles.length) {
     // None of the chosen vehicles exists, and a query without any would mean all vehicles.
-    if (!vehicles.length) return { vehicles: [], groups: [], vehicle_count: 0, log_since: null };
+    if (!vehicles.length)
+      return { vehicles: [], groups: [], drivers: [], vehicle_count: 0, log_since: null };
+    query.set('same_vehicle', 'true');
     for (const { region, device } of vehicles) query.append('device', `${region}/${device}`);
   }
   try {

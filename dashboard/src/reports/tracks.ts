@@ -10,12 +10,16 @@ const POINTS_MAX = 500_000;
 
 export interface Track {
   name: string;
+  device: string;
   points: Fix[];
 }
 
-export async function readTracks(reading: Reading): Promise<Track[]> {
+export async function readTracks(
+  reading: Reading,
+  nameOf: (key: string) => string,
+): Promise<Track[]> {
   const { vehicles, span, signal } = reading;
   const read = (vehicle: Named) => readTrail(vehicle, span, signal, POINTS_MAX + 1);
   const { data } = await readEach(vehicles, read, POINTS_MAX, reading);
-  return vehicles.map(({ key }, at) => ({ name: key, points: data[at]! }));
+  return vehicles.map(({ key }, at) => ({ name: nameOf(key), device: key, points: data[at]! }));
 }

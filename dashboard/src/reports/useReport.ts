@@ -19,6 +19,8 @@ const AT_ONCE_MAX = 200;
 export interface ShownReport extends FleetReport {
   /** It has only the vehicles that the page knows, and the fleet has more. */
   isOfFirstVehicles?: boolean;
+  /** The browser has calculated it, because a node of release 0.3 has answered. */
+  isOfOldNode?: boolean;
 }
 
 /** `share`: the progress, if it is known. */
@@ -49,7 +51,9 @@ export function useReport(request: ReportRequest, subject: Subject) {
   const isOfFirstVehicles = useValue(session.hasMoreVehicles);
   const report = useMemo<ShownReport | undefined>(
     () =>
-      typeof data === 'function' ? { ...data({ fences, descriptions }), isOfFirstVehicles } : data,
+      typeof data === 'function'
+        ? { ...data({ fences, descriptions }), isOfFirstVehicles, isOfOldNode: true }
+        : data,
     [data, fences, descriptions, isOfFirstVehicles],
   );
   const begin = () => (isWanted ? void refetch() : setWanted(true));

@@ -8,7 +8,7 @@ import type { DescribedVehicle, Fence, FleetReport, VehicleReport } from '../../
 import type { Reading } from '../readEach';
 import type { ReportRequest } from '../request';
 import { readHistories } from './history';
-import { groupRows, rowsOf } from './rows';
+import { rowsOf, sumsBy } from './rows';
 
 interface Known {
   fences: Fence[];
@@ -26,14 +26,15 @@ export async function calculateReport(
     const scope = { span: reading.span, zone, fence, fences };
     const vehicles = reading.vehicles.map(({ key, device, region }, at): VehicleReport => ({
       ...descriptions.get(key),
+      vehicle_id: key,
       device,
       region,
       ...rowsOf(name, data[at]!, scope),
     }));
     return {
-      ...(name === 'groups'
-        ? { vehicles: [], groups: groupRows(vehicles) }
-        : { vehicles, groups: [] }),
+      vehicles,
+      groups: sumsBy('group', vehicles).map(([group, sums]) => ({ group, ...sums })),
+      drivers: sumsBy('driver', vehicles).map(([driver, sums]) => ({ driver, ...sums })),
       vehicle_count: vehicles.length,
       log_since: completeSinceMs,
     };

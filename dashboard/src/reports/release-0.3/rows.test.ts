@@ -1,21 +1,31 @@
 import { expect, it } from 'vitest';
 
 import type { Alert, Trip } from '../../api/types';
-import type { ReportName } from '../request';
-import { type Table, tableOf, totalsOf } from '../tables';
+import { translator } from '../../i18n/text';
+import { type ReportName, requestOf } from '../request';
+import { totalsOf } from '../sums';
+import { type Table, tableOf } from '../tables';
 import type { VehicleHistory } from './history';
-import { groupRows, rowsOf } from './rows';
+import { rowsOf, sumsBy } from './rows';
 
 const SCOPE = { span: { sinceMs: 1000, untilMs: 9999 }, zone: 'UTC', fence: '', fences: [] };
 
 function calculated(name: ReportName, histories: VehicleHistory[]): Table {
   const vehicles = histories.map((one) => ({
+    vehicle_id: one.key,
     device: one.key,
     region: 'hel',
     ...rowsOf(name, one, SCOPE),
   }));
-  const report = { vehicles, groups: groupRows(vehicles), vehicle_count: 1, log_since: null };
-  return tableOf(name, report, { order: [], keyForm: 'names', addressOf: () => null, noGroup: '' });
+  const groups = sumsBy('group', vehicles).map(([group, sums]) => ({ group, ...sums }));
+  const report = { vehicles, groups, drivers: [], vehicle_count: 1, log_since: null };
+  const request = requestOf(new URLSearchParams({ report: name }), '2027-01-03');
+  return tableOf(request, report, {
+    order: [],
+    keyForm: 'names',
+    addressOf: () => null,
+    t: translator('en'),
+  });
 }
 
 const valuesOf = ({ rows }: Table) => rows.map(({ values }) => values.slice(1));
@@ -32,6 +42,8 @@ const trip = (startMs: number, endMs: number | null, stop_s: number | null): Tri
   end: endMs === null ? null : { ts: endMs, lat: 3, lon: 4 },
   distance_m: 500,
   stop_s,
+  carried: false,
+  estimated: false,
 });
 
 it('a trip counts where it begins, and its stop where it ends', () => {

@@ -1,6 +1,6 @@
 // The rows of the reports, as pure functions of trips and alerts.
 
-import type { Alert, Fence, GroupRow, Trip, VehicleReport } from '../../api/types';
+import type { Alert, Fence, Schemas, Trip, VehicleReport } from '../../api/types';
 import { type Place, isInFence, placeName } from '../../fences/places';
 import { type Span, dateOf } from '../../i18n/calendar';
 import type { ReportName } from '../request';
@@ -40,6 +40,8 @@ function tripRows(trips: Trip[], scope: Scope) {
     destination: trip.end && placeOf(trip.end, scope),
     duration_ms: durationOf(trip),
     distance_m: trip.distance_m,
+    carried: trip.carried,
+    estimated: trip.estimated,
   }));
 }
 
@@ -57,7 +59,7 @@ function stopRows(trips: Trip[], scope: Scope) {
 
 function dayRows(trips: Trip[], scope: Scope) {
   const byDate = new Map<string, Trip[]>();
-  for (const trip of tripsIn(trips, scope)) {
+  for (const trip of tripsIn(trips, scope).filter(({ carried }) => !carried)) {
     const date = dateOf(trip.start.ts, scope.zone);
     byDate.set(date, [...(byDate.get(date) ?? []), trip]);
   }
@@ -126,6 +128,7 @@ export function rowsOf(
       return { stops: stopRows(trips, scope) };
     case 'distance':
     case 'groups':
+    case 'drivers':
       return { days: dayRows(trips, scope) };
     case 'visits':
       return { visits: visitRows(alerts) };
@@ -134,17 +137,17 @@ export function rowsOf(
   }
 }
 
-/** The sums of the days of each group. */
-export function groupRows(vehicles: VehicleReport[]): GroupRow[] {
-  const groups = new Map<string | null, GroupRow>();
-  for (const { group = null, days } of vehicles) {
+/** The sums of the days of each group or driver. */
+export function sumsBy(field: 'group' | 'driver', vehicles: VehicleReport[]) {
+  const byName = new Map<string | null, Schemas['DrivingSums']>();
+  for (const { [field]: name = null, days } of vehicles) {
     if (!days?.length) continue;
-    const row = groups.get(group) ?? { group, vehicles: 0, trips: 0, driving_ms: 0, distance_m: 0 };
-    groups.set(group, row);
+    const row = byName.get(name) ?? { vehicles: 0, trips: 0, driving_ms: 0, distance_m: 0 };
+    byName.set(name, row);
     row.vehicles += 1;
     for (const day of days) {
       for (const sum of ['trips', 'driving_ms', 'distance_m'] as const) row[sum] += day[sum];
     }
   }
-  return [...groups.values()];
+  return [...byName];
 }
