@@ -57,6 +57,5 @@ pub use service::{MessageService, MessageServiceError};
 pub use sink::NotificationSink;
 pub use template::{BodyFormat, BodyTemplate, BodyTemplateError};
 pub use transport::RuleTransport;
-pub(crate) use vehicles::known_vehicle;
 pub use vehicles::{KnownVehicle, VehicleChoice};
 pub use words::{MessageLanguage, Wording};

@@ -4,9 +4,9 @@ use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_node::catch_up::NoMetaLeader;
 use meridian_queries::questions::QueryFailure;
 
-use super::csv_file::LineMistake;
 use super::fields::{VehicleFault, VehicleField};
 use super::store::{VEHICLES_MAX, VehicleChangeError};
+use crate::spreadsheet::LineMistake;
 
 /// Why vehicles were not read or changed.
 #[derive(Debug, thiserror::Error)]

@@ -51,14 +51,6 @@ pub enum VehicleFault {
     Repeated { first_line: usize },
     #[error("is not in one of your regions; a device that has sent nothing yet needs a region")]
     OtherRegion,
-    #[error("has more cells than the header: put quotes around a text that has the separator")]
-    TooManyCells,
-    #[error("has a quote that is never closed")]
-    OpenQuote,
-    #[error("is the second column with this meaning: remove or rename one")]
-    RepeatedColumn,
-    #[error("is no header: the file needs a line with the column `device`")]
-    NoHeader,
 }
 
 impl VehicleField {
