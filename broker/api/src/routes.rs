@@ -70,7 +70,7 @@ pub(crate) fn guarded() -> Routes {
         "jobs": jobs::list, jobs::add, jobs::get, jobs::list_devices, jobs::cancel;
         "jobs": jobs::preview;
         "vehicles": vehicles::list, vehicles::get, vehicles::put, vehicles::remove;
-        "vehicles": vehicles::files::import, vehicles::files::export;
+        "vehicles": vehicles::files::import, vehicles::files::export, vehicles::earlier::list;
         "alerts": alerts::list, severities::list_critical, severities::get, severities::put;
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "alerts": acknowledgements::add_many, notifications::channels;

@@ -82,6 +82,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("post",   "/api/v1/vehicles", DISPATCHER, "vehicle.import", ALL),
     ("get",    "/api/v1/vehicles.csv", VIEWER, "", ALL),
     ("get",    "/api/v1/vehicles/{device}", VIEWER, "", ALL),
+    ("get",    "/api/v1/vehicles/{device}/earlier", VIEWER, "", ALL),
     ("put",    "/api/v1/vehicles/{device}", DISPATCHER, "vehicle.put", ALL),
     ("delete", "/api/v1/vehicles/{device}", DISPATCHER, "vehicle.remove", ALL),
     ("get",    "/api/v1/figures", VIEWER, "", ALL),
