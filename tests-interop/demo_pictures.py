@@ -23,6 +23,8 @@ VIEWS = {
 }
 # The map draws its last names after it is ready, and a chart needs several samples.
 SETTLE_MS = 6000
+# A busy machine needs longer, which shows in its frames.
+SETTLE = "async () => { for (let n = 0; n < 120; n++) await new Promise(requestAnimationFrame) }"
 
 
 @pytest.fixture(scope="module")
@@ -47,4 +49,5 @@ def test_picture(demo, open_page, view, screen, theme):
     if page.locator(".map").is_visible():
         page.wait_for_selector(".map[data-ready]")
     page.wait_for_timeout(SETTLE_MS)
+    page.evaluate(SETTLE)
     page.screenshot(path=Path(os.environ["MERIDIAN_PICTURES"], f"demo-{view}-{screen}-{theme}.png"))
