@@ -51,11 +51,12 @@ pub struct SinkConfig {
 }
 
 impl SinkConfig {
-    /// A sink that gets all alerts, with the defaults of all other keys.
-    pub(super) fn for_alerts(kind: SinkKind) -> Self {
+    /// A sink that gets all alerts, also as corrections, with the defaults of all other keys.
+    #[must_use]
+    pub fn for_alerts(kind: SinkKind) -> Self {
         SinkConfig {
             filter: Filter {
-                events: vec!["alert".to_owned()],
+                events: vec!["alert".to_owned(), "correction".to_owned()],
                 ..Filter::default()
             },
             timeout: BATCH_TIMEOUT,

@@ -37,7 +37,7 @@ use meridian_sinks::{
     AnySink, Cursors, DeadLetters, DestinationScope, Pipeline, PipelineOptions, ReplayError,
     ReplayRequest, ReplayStatus, SinkError, SinkState, SinkStatus,
 };
-use page_rules::{PageRuleSink, alerts_and_corrections};
+use page_rules::PageRuleSink;
 
 /// End of the names of folders with files that are not uploaded yet.
 const SPOOL: &str = ".spool";
@@ -65,10 +65,7 @@ impl Sinks {
             telemetry::begin_sink_at_zero(name);
             let marker = marker(&folder, name);
             let options = PipelineOptions {
-                filter: match sink.kind {
-                    SinkKind::Notifications | SinkKind::Push(_) => alerts_and_corrections(),
-                    _ => sink.filter.clone(),
-                },
+                filter: sink.filter.clone(),
                 paused: marker.exists(),
                 cursors: read_cursors(&marker),
                 batch_max: sink.batch_max,

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use meridian_base::runtime::{self, wall_ms};
-use meridian_config::{Config, SinkKind};
+use meridian_config::{Config, SinkConfig, SinkKind};
 use meridian_fleet::notifications::{NotificationSink, page_rules_since_ms};
 use meridian_node::node::Node;
 use meridian_sinks::{
-    AnySink, CursorStore, Cursors, DestinationScope, EventSource as _, Filter, Pipeline,
-    PipelineOptions, Sink as _,
+    AnySink, CursorStore, Cursors, DestinationScope, EventSource as _, Pipeline, PipelineOptions,
+    Sink as _,
 };
 use parking_lot::Mutex;
 
@@ -20,14 +20,6 @@ use super::event_log::ShardEvents;
 
 /// The sink begins this long before the oldest rule, because the clocks of the nodes differ.
 const MARGIN_MS: i64 = 5000;
-
-/// The events of the sinks that tell people: an alert may come as a correction.
-pub(super) fn alerts_and_corrections() -> Filter {
-    Filter {
-        events: vec!["alert".to_owned(), "correction".to_owned()],
-        ..Filter::default()
-    }
-}
 
 /// See the module.
 pub(super) struct PageRuleSink {
@@ -86,7 +78,7 @@ impl PageRuleSink {
         let cursors = runtime::blocking(search).await;
         self.cursors.confirmed(&cursors);
         let options = PipelineOptions {
-            filter: alerts_and_corrections(),
+            filter: SinkConfig::for_alerts(SinkKind::Notifications).filter,
             cursors,
             ..PipelineOptions::default()
         };
