@@ -3,6 +3,7 @@
 //! The messages of many batches are under way at the same time. A cursor moves when all messages
 //! before it were tried once. One that a push service has postponed does not hold the cursors back:
 //! otherwise one broken browser would have all alerts of an hour repeated after a restart.
+//! Only a critical one does, for a limited time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -21,6 +21,9 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 /// Critical messages that wait for another attempt. Further ones are tried only once.
 const POSTPONED_MAX: usize = 10_000;
+/// A postponed critical message holds the cursors back for so long, so that the next leader sends
+/// it. That leader also repeats the other messages of this time.
+const CURSOR_DELAY_MAX: Duration = Duration::from_secs(15 * 60);
 /// Problems that are logged each second.
 const LOGGED_PER_S: u32 = 1;
 
@@ -69,7 +72,7 @@ impl PushSender {
     ) {
         let mut pause = RETRY_DELAY_MIN;
         let mut answer = self.send(&message).await;
-        self.progress.tried(batch);
+        let (begun, mut held) = (runtime::now(), Some(batch));
         // The sink waits for the places of critical messages, so a broken browser must keep none.
         let mut place = Some(place);
         if place.take_if(|_| message.is_critical).is_some() {
@@ -98,6 +101,11 @@ impl PushSender {
                     if runtime::now() + wait >= message.until {
                         break "expired";
                     }
+                    let holds =
+                        message.is_critical && runtime::since(begun) + wait < CURSOR_DELAY_MAX;
+                    if let Some(batch) = held.take_if(|_| !holds) {
+                        self.progress.tried(batch);
+                    }
                     runtime::sleep(wait).await;
                     pause = (2 * pause).min(RETRY_DELAY_MAX);
                     if !self.is_subscribed(&message) {
@@ -107,6 +115,9 @@ impl PushSender {
                 }
             }
         };
+        if let Some(batch) = held {
+            self.progress.tried(batch);
+        }
         count(result);
     }
 
