@@ -115,6 +115,45 @@ def test_an_sos_passes_a_flood_and_quiet_hours_by_each_channel(
         (reason, "AB-1", "Depot (50.00000, 9.00000)") for reason in ("SOS", "vibration,crash")}
 
 
+def test_an_sos_without_a_place_gives_the_time_of_the_last_known_one(
+        node: Broker, smtp: MailServer) -> None:
+    put_rule(node, "garage")
+    then = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=3)
+    send(node, "garage-1", [{"ts": int(then.timestamp()), "lat": 40, "lon": 9}])
+    for device in ("garage-1", "garage-new"):
+        send(node, device, [{"alarm": "sos"}])
+    text = mailed(smtp, "garage", "garage-new raised an alarm: sos.")
+    assert f"Place: 40.00000, 9.00000, {then:%Y-%m-%d %H:%M}." in text
+    assert text.count("Place") == 1
+
+
+def test_a_button_that_sends_nothing_else_is_heard_at_each_press(
+        node: Broker, smtp: MailServer) -> None:
+    put_rule(node, "button")
+    now = int(time.time())
+    for ago in (7200, 7190, 3600, 3600, 3590):
+        send(node, "button-outside", [{"ts": now - ago, "lat": 40, "lon": 9, "alarm": "sos"}])
+        send(node, "button-inside", [{"ts": now - ago, "alarm": "sos"}])
+    ring(node, "button-last", "sos")
+    text = mailed(smtp, "button", "button-last")
+    assert (text.count("button-outside"), text.count("button-inside")) == (2, 2)
+
+
+def test_an_sos_that_a_push_service_has_postponed_outlasts_the_node(
+        node: Broker, web: WebServer) -> None:
+    change(node, "POST", "push/subscriptions", {
+        "subscription": browser_at(f"http://{web.host}/broken"), "devices": ["busy-1"],
+        "types": ["alarm"]})
+    ring(node, "busy-1", "sos")
+    # By the third attempt, the sink has stored its cursors.
+    until(lambda: len(web.at("/broken")) >= 3)
+    node.kill()
+    before = len(web.at("/broken"))
+    node.launch()
+    node.wait_until_ready()
+    until(lambda: len(web.at("/broken")) > before)
+
+
 def test_a_bundle_names_each_vehicle_and_reason(node: Broker, smtp: MailServer) -> None:
     put_rule(node, "flood", interval_s=3600)
     put_rule(node, "witness", devices=["flood*"])
@@ -184,8 +223,8 @@ def test_the_preview_counts_by_reason_severity_and_group(node: Broker) -> None:
     until(lambda: preview() == (3, 4))
     assert preview(reasons=["Sos"]) == preview(severities=["critical"]) == (3, 2)
     assert preview(except_reasons=["door"]) == (3, 3)
-    assert preview(groups=["North"]) == (2, 3)
-    assert preview(groups=["north"]) == (0, 0)
+    assert preview(groups=["North"]) == preview(groups=["north"]) == (2, 3)
+    assert preview(groups=["South"]) == (0, 0)
 
 
 def test_the_page_gets_messages_without_configuration_until_their_device_is_erased(

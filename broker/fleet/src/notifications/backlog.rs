@@ -12,8 +12,9 @@ use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 
 use super::failures::DeliveryFailure;
-use super::pending::{AlertPlace, PendingAlert};
-use super::queue::{DueMessage, MessagePace, RecipientQueue};
+use super::pending::{AlertPlace, PendingAlert, is_crowded};
+use super::progress::MessagePace;
+use super::queue::{DueMessage, RecipientQueue};
 use super::recipient::RuleRecipient;
 use super::rule::AlertRule;
 use super::summary::AlertSummary;
@@ -122,8 +123,9 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
             now_ms,
             ..
         } = *facts;
+        let has_news = facts.pending.iter().any(|alert| self.lacks(alert));
         // A backlog needs no record before its first alert.
-        if self.taken.is_empty() && !facts.pending.iter().any(|alert| self.lacks(alert)) {
+        if self.taken.is_empty() && !has_news {
             return Vec::new();
         }
         self.first.follow(&rule.recipients);
@@ -133,11 +135,12 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
             true => (MessagePace::AtOnce, None),
             false => (MessagePace::Bundled { interval_ms }, rule.quiet.as_ref()),
         };
+        let is_crowded = CRITICAL && has_news && is_crowded(facts.pending);
         // Each new alert may make an earlier one escalate.
-        let further_room = self.escalated.room(pace, now_ms);
+        let further_room = self.escalated.room(pace, is_crowded, now_ms);
         self.take(
             facts.pending,
-            self.first.room(pace, now_ms).min(further_room),
+            self.first.room(pace, is_crowded, now_ms).min(further_room),
         );
         let is_quiet = quiet.is_some_and(|quiet| quiet.has(now_ms, &rule.zone()));
         // An alert may still be acknowledged while the message about it has to wait.

@@ -112,15 +112,19 @@ impl AlertMessage<'_> {
 
     fn with_details(&self, alert: &AlertSummary) -> String {
         let details = alert.critical.iter().flat_map(|of| {
+            let place = match of.place_ms {
+                Some(ms) => format!("{}, {}", of.place, self.words.time(ms)),
+                None => of.place.clone(),
+            };
             [
-                ("message.plate", &of.plate),
-                ("message.driver", &of.driver),
-                ("message.place", &of.place),
+                ("message.plate", of.plate.clone()),
+                ("message.driver", of.driver.clone()),
+                ("message.place", place),
             ]
         });
         let known = details.filter(|(_, value)| !value.is_empty());
         let mut parts = vec![self.with_marks(alert)];
-        parts.extend(known.map(|(key, value)| self.words.text(key, &[("value", value)])));
+        parts.extend(known.map(|(key, value)| self.words.text(key, &[("value", &value)])));
         parts.join(". ")
     }
 

@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::summary::AlertSummary;
 
+/// Size of all pending alerts. Further ones wait in the event logs.
+pub(super) const PENDING_BYTES_MAX: usize = 2 << 20;
+
 /// The place of an alert in the log of its shard. The time comes first, because a cluster that was
 /// restored from a backup uses offsets again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -68,6 +71,17 @@ impl PendingBatch {
     pub(super) fn bytes(&self) -> usize {
         serde_json::to_vec(self).expect("a batch has no maps").len()
     }
+}
+
+/// Whether the alerts take half of their room, so that the sinks would soon have to wait.
+pub(super) fn is_crowded(alerts: &[&PendingAlert]) -> bool {
+    let mut bytes = 0;
+    alerts.iter().any(|alert| {
+        bytes += serde_json::to_vec(alert)
+            .expect("an alert has no maps")
+            .len();
+        bytes > PENDING_BYTES_MAX / 2
+    })
 }
 
 /// The alerts of all batches, by place.

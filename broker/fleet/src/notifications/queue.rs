@@ -7,32 +7,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::failures::DeliveryFailure;
-use super::recipient::{Channel, RuleRecipient};
+use super::progress::{MessagePace, RecipientProgress};
+use super::recipient::RuleRecipient;
 use super::summary::{AlertSummary, count_of, merged};
 
 /// Up to this number, each alert has a line of its own.
 const SINGLE_LINES_MAX: usize = 50;
 /// Lines of a queue. A message has only the number of earlier alerts.
 pub(super) const LINES_MAX: usize = 500;
-const RETRY_MS_MIN: i64 = 5_000;
-const RETRY_MS_MAX: i64 = 5 * 60_000;
 /// A message that is not critical is given up when its attempts have failed for so long.
 const FAILING_MS_MAX: i64 = 24 * 3_600_000;
-/// A recipient that has failed for so long no longer makes critical alerts wait for room. It would
-/// keep them from all other recipients.
-const BLOCKING_MS_MAX: i64 = 60_000;
-
-/// The pause after this number of failed attempts.
-pub(crate) fn retry_delay_ms(failures: u32) -> i64 {
-    (RETRY_MS_MIN << failures.saturating_sub(1).min(16)).min(RETRY_MS_MAX)
-}
-
-/// When the messages of a queue may leave.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum MessagePace {
-    AtOnce,
-    Bundled { interval_ms: i64 },
-}
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -42,30 +26,6 @@ pub(super) struct RecipientQueue {
     /// The lines of the last of them.
     newest: Vec<AlertSummary>,
     recipients: Vec<RecipientProgress>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct RecipientProgress {
-    recipient: RuleRecipient,
-    /// The number of alerts up to the end of its last message.
-    told: u64,
-    /// Time of that message.
-    told_ms: Option<i64>,
-    /// The attempts since then.
-    attempts: Option<SendAttempts>,
-    error: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct SendAttempts {
-    count: u32,
-    /// The time of the first one, and the value of `told` after its success.
-    first_ms: i64,
-    first_total: u64,
-    /// The same for the last one.
-    last_ms: i64,
-    #[serde(default)]
-    last_total: u64,
 }
 
 /// A message that is due. One without alerts is a test.
@@ -101,27 +61,6 @@ impl DueMessage {
     }
 }
 
-impl RecipientProgress {
-    fn may_send(&self, pace: MessagePace, now_ms: i64) -> bool {
-        // A time in the far future is that of a wrong clock, and stops no message.
-        let is_over = |since_ms: i64, pause_ms: i64| (now_ms - since_ms).abs() >= pause_ms;
-        match (self.attempts, pace) {
-            (Some(of), _) => is_over(of.last_ms, retry_delay_ms(of.count)),
-            (None, MessagePace::AtOnce) => true,
-            (None, MessagePace::Bundled { interval_ms }) => {
-                self.told_ms.is_none_or(|ms| is_over(ms, interval_ms))
-            }
-        }
-    }
-
-    /// The values that `told` has or may get.
-    fn marks(&mut self) -> impl Iterator<Item = &mut u64> {
-        let attempts = self.attempts.iter_mut();
-        let ends = attempts.flat_map(|of| [&mut of.first_total, &mut of.last_total]);
-        ends.chain([&mut self.told])
-    }
-}
-
 /// The index of the first of the lines that stand for the last `count` alerts.
 fn start_of_last(lines: &[AlertSummary], count: u64) -> usize {
     let (mut start, mut found) = (lines.len(), 0);
@@ -137,6 +76,9 @@ impl RecipientQueue {
     /// that lacks them, such as a wrong address.
     pub(super) fn follow(&mut self, recipients: &[RuleRecipient]) {
         let removed = (self.recipients.iter()).filter(|one| !recipients.contains(&one.recipient));
+        let mut postponed = Vec::from_iter(removed.clone().flat_map(|one| one.postponed.clone()));
+        postponed.sort_by_key(|line| line.event_id.clone());
+        postponed.dedup();
         let told = removed.map(|one| one.told).min().unwrap_or(self.total);
         let progress = |recipient: &RuleRecipient| {
             let mut known = self.recipients.iter();
@@ -147,22 +89,18 @@ impl RecipientQueue {
                 told_ms: None,
                 attempts: None,
                 error: None,
+                postponed: postponed.clone(),
             })
         };
         self.recipients = recipients.iter().map(progress).collect();
     }
 
     /// The number of alerts that may be added now. Only critical ones wait for room.
-    pub(super) fn room(&self, pace: MessagePace, now_ms: i64) -> usize {
+    pub(super) fn room(&self, pace: MessagePace, is_crowded: bool, now_ms: i64) -> usize {
         if pace != MessagePace::AtOnce {
             return usize::MAX;
         }
-        let is_awaited = |one: &&RecipientProgress| {
-            one.error.is_none()
-                || one
-                    .attempts
-                    .is_none_or(|of| now_ms - of.first_ms < BLOCKING_MS_MAX)
-        };
+        let is_awaited = |one: &&RecipientProgress| one.is_awaited(is_crowded, now_ms);
         let awaited = self.recipients.iter().filter(is_awaited);
         let lacked = awaited.map(|one| self.total - one.told).max().unwrap_or(0);
         LINES_MAX.saturating_sub(self.newest.len() - start_of_last(&self.newest, lacked))
@@ -210,6 +148,9 @@ impl RecipientQueue {
             *mark += erased.map(AlertSummary::count).sum::<u64>();
         }
         self.newest.retain(|line| !is_erased(line));
+        for progress in &mut self.recipients {
+            progress.postponed.retain(|line| !is_erased(line));
+        }
     }
 
     pub(super) fn may_send(&self, pace: MessagePace, now_ms: i64) -> bool {
@@ -233,30 +174,18 @@ impl RecipientQueue {
     ) -> Vec<DueMessage> {
         let mut due = Vec::new();
         for progress in &mut self.recipients {
-            let (lacked, attempts) = (self.total - progress.told, progress.attempts);
-            if lacked == 0 || !progress.may_send(pace, now_ms) || is_busy(&progress.recipient) {
+            let lacked = self.total - progress.told;
+            let has_all = lacked == 0 && progress.postponed.is_empty();
+            if has_all || !progress.may_send(pace, now_ms) || is_busy(&progress.recipient) {
                 continue;
             }
             let lines = &self.newest[start_of_last(&self.newest, lacked)..];
-            let lines_max = match (pace, progress.recipient.channel) {
-                // These may show only the subject, which has the details of one alert.
-                (MessagePace::AtOnce, Channel::Service | Channel::Browser) => 1,
-                _ => LINES_MAX,
-            };
-            let (listed, later) = lines.split_at(lines.len().min(lines_max));
-            let end = self.total - count_of(later);
-            progress.attempts = Some(SendAttempts {
-                count: attempts.map_or(1, |of| of.count + 1),
-                first_ms: attempts.map_or(now_ms, |of| of.first_ms),
-                first_total: attempts.map_or(end, |of| of.first_total),
-                last_ms: now_ms,
-                last_total: end,
-            });
+            let (count, listed) = progress.begin(lines, self.total, pace, now_ms);
             due.push(DueMessage {
                 recipient: progress.recipient.clone(),
                 is_escalation,
-                count: end - progress.told,
-                listed: listed.to_vec(),
+                count,
+                listed,
             });
         }
         due
@@ -287,6 +216,9 @@ impl RecipientQueue {
             if let Some(told) = told {
                 (progress.told, progress.told_ms) = (told, Some(now_ms));
                 progress.attempts = None;
+                progress
+                    .postponed
+                    .retain(|line| !message.listed.contains(line));
             }
             progress.error = error.map(str::to_owned);
         }

@@ -45,7 +45,7 @@ pub struct AlertRule {
     pub fences: Vec<String>,
     /// Patterns of the ids or names of vehicles, regardless of case: `*` matches any characters.
     pub devices: Vec<String>,
-    /// Groups of vehicles.
+    /// Groups of vehicles, regardless of case.
     pub groups: Vec<String>,
     /// Regions. Default: those that the user sees.
     pub regions: Vec<String>,

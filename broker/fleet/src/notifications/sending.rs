@@ -15,10 +15,11 @@ use meridian_auth::{ClusterAccounts, Scope};
 use meridian_base::runtime::{self, wall_ms};
 use meridian_cluster::duty::{Lead, LeadError};
 use meridian_cluster::table::{Records, put_entry};
+use meridian_core::agreed::LogVersion;
 use meridian_node::node::Node;
 use meridian_shard::{MetaState, log};
 
-use super::backlog::{BacklogFacts, RuleBacklog};
+use super::backlog::{BacklogFacts, CriticalBacklog, RuleBacklog};
 use super::channels::count;
 use super::pending::in_order;
 use super::queue::DueMessage;
@@ -51,12 +52,15 @@ pub(super) async fn advance<const CRITICAL: bool>(
     let mut results = Vec::new();
     loop {
         let busy = Vec::from_iter(under_way.iter().map(|(recipient, _)| recipient.clone()));
+        let is_mixed = !node.broker.tracking.log_format.is_ready(LogVersion::V7);
         let mut step = None;
         let mut plan = |meta: &MetaState| {
             let records = Records::new(meta, Scope::cluster());
             let rule = records.get::<SavedSettings<AlertRule>>(id);
             let rule = rule.filter(|rule| is_switched_on(rule, node.broker.auth.cluster()));
-            step = rule.map(|rule| BacklogStep::decide::<CRITICAL>(records, rule, &results, &busy));
+            step = rule.map(|rule| {
+                BacklogStep::decide::<CRITICAL>(records, rule, &results, &busy, is_mixed)
+            });
             step.as_mut()?.change.take()
         };
         lead.change(&mut plan).await?;
@@ -117,20 +121,30 @@ pub(super) struct BacklogStep {
 }
 
 impl BacklogStep {
+    /// `is_mixed` says that a node of release 0.3 may take the lead.
     pub(super) fn decide<const CRITICAL: bool>(
         records: Records<'_>,
         rule: Arc<SavedSettings<AlertRule>>,
         results: &[MessageResult],
         busy: &[RuleRecipient],
+        is_mixed: bool,
     ) -> Self {
         let stored = RuleBacklog::<CRITICAL>::of(records, &rule);
         let (mut backlog, now_ms) = (RuleBacklog::clone(&stored), wall_ms());
         let record = |(due, error): &MessageResult| backlog.record(due, error.as_deref(), now_ms);
         let result_names = results.iter().map(record).collect();
         let acknowledged = LazyCell::new(|| AcknowledgementIndex::of(records.list()));
+        let batches = records.list();
+        let mut pending = in_order(&batches);
+        if is_mixed && !CRITICAL {
+            // Release 0.3 knows only this backlog, and deletes the alerts before its progress.
+            let critical = CriticalBacklog::of(records, &rule);
+            let first = pending.iter().position(|alert| critical.lacks(alert));
+            pending.truncate(first.unwrap_or(usize::MAX));
+        }
         let due = backlog.advance(&BacklogFacts {
             rule: &rule.settings,
-            pending: &in_order(&records.list()),
+            pending: &pending,
             is_acknowledged: &|event_id| acknowledged.get(event_id).is_some(),
             is_busy: &|recipient| busy.contains(recipient),
             now_ms,

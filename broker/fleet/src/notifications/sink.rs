@@ -14,7 +14,7 @@ use meridian_sinks::{
     Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
 
-use super::pending::{AlertPlace, PendingAlert, PendingBatch};
+use super::pending::{AlertPlace, PENDING_BYTES_MAX, PendingAlert, PendingBatch};
 use super::rule::AlertRule;
 use super::sending::POLL_INTERVAL;
 use super::summary::AlertSummary;
@@ -26,9 +26,7 @@ use crate::saved::{self, SavedSettings};
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// Alerts of one record.
 const BATCH_ALERTS_MAX: usize = 500;
-/// Size of all pending alerts. Further ones wait in the event logs.
-const PENDING_BYTES_MAX: usize = 2 << 20;
-/// How long a batch waits for room among them.
+/// How long a batch waits for room among the pending alerts.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A rule gets no alerts from the time before it, except by this margin for the clocks of nodes.
 const CLOCKS_DIFFER_MS_MAX: i64 = 2000;

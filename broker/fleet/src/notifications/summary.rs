@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::words::one_line;
 
+/// A message gives the time of a place that is more than this much older than its alert.
+const PLACE_AGE_MS_MAX: i64 = 60_000;
+
 /// See the module. A node of release 0.3 leaves out the members that have a default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct AlertSummary {
@@ -44,6 +47,8 @@ pub(super) struct CriticalDetails {
     pub(super) plate: String,
     pub(super) driver: String,
     pub(super) place: String,
+    /// The time of the place, if it is only the last known one.
+    pub(super) place_ms: Option<i64>,
 }
 
 impl AlertSummary {
@@ -53,6 +58,8 @@ impl AlertSummary {
         let fence = alert.fence.as_ref();
         let fence = fence.map(|of| if of.name.is_empty() { &of.id } else { &of.name });
         let battery_pct = alert.position.as_ref().and_then(|fix| fix.battery_pct);
+        let fix = alert.position.as_ref().or(alert.previous.as_ref());
+        let place_ms = fix.map(|fix| fix.ts_ms);
         AlertSummary {
             event_id: alert.event_id.clone(),
             kind: alert.r#type.clone(),
@@ -72,6 +79,7 @@ impl AlertSummary {
                 plate: one_line(vehicle.plate()),
                 driver: one_line(vehicle.driver()),
                 place: one_line(&place),
+                place_ms: place_ms.filter(|ms| alert.ts_ms - ms > PLACE_AGE_MS_MAX),
             }),
         }
     }

@@ -140,7 +140,7 @@ mod tests {
     use super::super::pending::{AlertPlace, PendingAlert};
     use super::super::recipient::RuleRecipient;
     use super::super::sending::BacklogStep;
-    use super::super::summary::AlertSummary;
+    use super::super::summary::{AlertSummary, CriticalDetails};
     use super::*;
 
     fn work_after(meta: &mut MetaState, entry: log::MetaEntry) -> Vec<NotifierWork> {
@@ -149,8 +149,7 @@ mod tests {
         NotifierState::of(records, Authenticator::default().cluster()).work(wall_ms())
     }
 
-    #[test]
-    fn a_batch_stays_until_the_backlog_has_it_and_then_no_work_is_left() {
+    fn rule_and_alert() -> (SavedSettings<AlertRule>, PendingAlert) {
         let settings = AlertRule {
             recipients: vec![RuleRecipient::by_mail("desk@example.com")],
             ..AlertRule::default()
@@ -174,6 +173,33 @@ mod tests {
                 ..AlertSummary::default()
             },
         };
+        (rule, alert)
+    }
+
+    #[test]
+    fn beside_release_0_3_no_alert_passes_a_critical_one_that_is_not_queued() {
+        let (rule, alert) = rule_and_alert();
+        let mut sos = alert.clone();
+        sos.place.offset -= 1;
+        sos.summary.critical = Some(CriticalDetails::default());
+        let batch = PendingBatch::new(vec![sos, alert]).unwrap();
+        let (meta, rule) = (&mut MetaState::default(), Arc::new(rule));
+        work_after(meta, put_entry(batch.id(), &batch));
+        let passes = |meta: &MetaState, is_mixed| {
+            let records = Records::new(meta, Scope::cluster());
+            let step = BacklogStep::decide::<false>(records, Arc::clone(&rule), &[], &[], is_mixed);
+            step.change.is_some()
+        };
+        assert!(passes(meta, false) && !passes(meta, true));
+        let records = Records::new(meta, Scope::cluster());
+        let step = BacklogStep::decide::<true>(records, Arc::clone(&rule), &[], &[], true);
+        work_after(meta, step.change.unwrap());
+        assert!(passes(meta, true));
+    }
+
+    #[test]
+    fn a_batch_stays_until_the_backlog_has_it_and_then_no_work_is_left() {
+        let (rule, alert) = rule_and_alert();
         let batch = PendingBatch::new(vec![alert]).unwrap();
         assert_eq!(batch.id(), "hel-7 hel-7 1");
         let meta = &mut MetaState::default();
@@ -182,12 +208,12 @@ mod tests {
         assert_eq!(work_after(meta, put_entry(batch.id(), &batch)), of_rule);
 
         let records = Records::new(meta, Scope::cluster());
-        let step = BacklogStep::decide::<false>(records, Arc::new(rule.clone()), &[], &[]);
+        let step = BacklogStep::decide::<false>(records, Arc::new(rule.clone()), &[], &[], false);
         assert_eq!(Vec::from_iter(step.due[0].event_ids()), ["hel-7"]);
         work_after(meta, step.change.unwrap());
         let records = Records::new(meta, Scope::cluster());
         let sent = [(step.due[0].clone(), None)];
-        let step = BacklogStep::decide::<false>(records, Arc::new(rule.clone()), &sent, &[]);
+        let step = BacklogStep::decide::<false>(records, Arc::new(rule.clone()), &sent, &[], false);
         assert_eq!(
             work_after(meta, step.change.unwrap()),
             [NotifierWork::DeleteBatches]

@@ -44,6 +44,7 @@ pub(crate) fn known_vehicle(meta: &MetaState, region: &str, device: &str) -> Kno
 pub struct VehicleChoice<'a> {
     /// Patterns of an id, of `region/id` or of a name, regardless of case.
     pub devices: &'a [String],
+    /// Names of groups, regardless of case.
     pub groups: &'a [String],
     pub regions: &'a [String],
 }
@@ -59,8 +60,12 @@ impl VehicleChoice<'_> {
                 || vehicle.name.as_deref().is_some_and(matches)
                 || (pattern.contains('/') && matches(&with_region()))
         };
+        let is_in = |group: &String| {
+            let own = vehicle.group.as_ref();
+            own.is_some_and(|own| own.to_lowercase() == group.to_lowercase())
+        };
         is_allowed(self.regions, Some(&vehicle.region))
-            && is_allowed(self.groups, vehicle.group.as_ref())
+            && (self.groups.is_empty() || self.groups.iter().any(is_in))
             && (self.devices.is_empty() || self.devices.iter().any(is_named))
     }
 }
@@ -88,6 +93,7 @@ mod tests {
             (["van*,35??", "", ""], true),
             (["truck*", "South,North", "hel"], true),
             (["hel/3520", "", ""], true),
+            (["", "north", ""], true),
             (["h*", "", ""], false),
             (["truck*", "South", ""], false),
             (["", "", "oulu"], false),

@@ -17,6 +17,8 @@ struct Scene<const CRITICAL: bool> {
     delivered: Vec<DueMessage>,
     acknowledged: Vec<&'static str>,
     unreachable: &'static str,
+    /// Each server refuses a message that names one of these devices.
+    refused: &'static [&'static str],
 }
 
 fn scene(recipients: &[&str]) -> Scene<false> {
@@ -37,6 +39,7 @@ fn scene_of<const CRITICAL: bool>(recipients: &[&str]) -> Scene<CRITICAL> {
         delivered: Vec::new(),
         acknowledged: Vec::new(),
         unreachable: "",
+        refused: &[],
     }
 }
 
@@ -93,9 +96,12 @@ impl<const CRITICAL: bool> Scene<CRITICAL> {
     fn at(&mut self, now_s: i64, offsets: Range<u64>) -> String {
         let mut attempts = Vec::new();
         for message in self.begin(now_s, offsets) {
-            assert!(count_of(&message.listed) == message.count || message.listed.len() == 500);
-            let to = &message.recipient.to;
-            let error = (to == self.unreachable).then_some("down");
+            let (to, lines) = (&message.recipient.to, &message.listed);
+            assert!(count_of(lines) == message.count || lines.len() == 500 || to == "slow");
+            let is_refused = lines
+                .iter()
+                .any(|line| self.refused.contains(&&*line.device));
+            let error = (to == self.unreachable || is_refused).then_some("down");
             self.backlog.record(&message, error, 1000 * now_s);
             attempts.push(format!("{to} {}", message.count));
             self.delivered.extend(error.is_none().then_some(message));
@@ -238,7 +244,59 @@ fn a_critical_alert_and_its_escalation_wait_for_no_pause_and_never_expire() {
     assert_eq!(scene.at(1, 1..2), "desk 1");
     assert_eq!(scene.at(61, 0..0), "desk 1, chief 2");
     assert_eq!(scene.at(90_000, 0..0), "desk 1");
-    assert_eq!(scene.at(90_005, 2..3), "desk 2");
+    scene.unreachable = "";
+    assert_eq!(scene.at(90_005, 2..3), "desk 1");
+    assert_eq!(scene.at(90_005, 0..0), "desk 1");
+    assert_eq!(scene.named("desk"), once_each(0..3));
+}
+
+fn once_each(devices: impl IntoIterator<Item = u64>) -> BTreeMap<u64, u64> {
+    devices.into_iter().map(|device| (device, 1)).collect()
+}
+
+#[test]
+fn critical_alerts_that_a_server_refuses_block_no_others_and_are_kept() {
+    for channel in [Channel::Mail, Channel::Service, Channel::Browser] {
+        let mut scene = scene_of::<true>(&["desk"]);
+        scene.rule.recipients[0].channel = channel;
+        scene.refused = &["0", "1", "3"];
+        for now_s in 0..120 {
+            scene.at(now_s, 0..5);
+        }
+        scene.at(125, 5..6);
+        assert_eq!(scene.named("desk"), once_each([2, 4, 5]), "{channel:?}");
+        scene.backlog.erase(&|alert| alert.device == "1");
+        scene.rule.recipients = vec![RuleRecipient::by_mail("yard")];
+        scene.refused = &[];
+        for now_s in 126..130 {
+            scene.at(now_s, 0..0);
+        }
+        assert_eq!(scene.named("yard"), once_each([0, 3]), "{channel:?}");
+    }
+}
+
+#[test]
+fn each_critical_alert_of_a_long_outage_is_told_once() {
+    for channel in [Channel::Mail, Channel::Service] {
+        let mut scene = scene_of::<true>(&["desk"]);
+        scene.rule.recipients[0].channel = channel;
+        for step in 0..200 {
+            scene.unreachable = if step < 100 { "desk" } else { "" };
+            scene.at(3600 * step as i64, 0..step.min(60));
+        }
+        assert_eq!(scene.named("desk"), once_each(0..60), "{channel:?}");
+    }
+}
+
+#[test]
+fn a_flood_that_would_delay_other_rules_waits_only_for_quick_recipients() {
+    let mut scene = scene_of::<true>(&["desk", "slow", "broken"]);
+    scene.rule.recipients[1].channel = Channel::Service;
+    scene.unreachable = "broken";
+    for now_s in 0..12 {
+        scene.at(now_s, 0..4000);
+    }
+    assert_eq!(scene.named("desk"), once_each(0..4000));
 }
 
 #[test]
