@@ -22,7 +22,7 @@ VIEWS = {
     "operations": ("operations", None, "tbody"),
 }
 # The map draws its last names after it is ready, and a chart needs several samples.
-SETTLE_MS = 6000
+SETTLE_MS = 10_000
 # A busy machine needs longer, which shows in its frames.
 SETTLE = "async () => { for (let n = 0; n < 120; n++) await new Promise(requestAnimationFrame) }"
 

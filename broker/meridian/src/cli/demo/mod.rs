@@ -102,6 +102,13 @@ async fn operate(args: &DemoArgs, nodes: &mut DemoNodes) -> CommandResult {
         published: AtomicU64::new(0),
     });
     introduce(args, &setup.customer_link().await?);
+    if setup.has_earlier_demo().await? {
+        print_stdout!(
+            "{} has the fences and journeys of an earlier release's demo.\n\
+             To see the company alone, stop the demo and delete that directory.\n",
+            args.data_dir.display()
+        );
+    }
     for itinerary in fleet {
         tasks.spawn(tracker::drive(itinerary, Arc::clone(&run)));
     }

@@ -71,6 +71,12 @@ impl DemoSetup {
         read(&self.retried(add).await?["url"])
     }
 
+    /// Whether the data have a fence of the demo of releases up to 0.3.
+    pub(super) async fn has_earlier_demo(&self) -> Result<bool, String> {
+        let fence = |api: &ApiArgs| api.get_unless("/api/v1/fences/hki-metro", 404);
+        Ok(self.retried(fence).await?.is_some())
+    }
+
     /// Describes the vehicles that have no description. The first start adds fences and a rule.
     async fn add_records(&self, vehicles: impl Iterator<Item = DemoVehicle>) -> CommandResult {
         let described = self.list("vehicles").await?;
