@@ -113,8 +113,9 @@ def test_sums_remarks_and_second_spellings_are_asked_about(node: Broker) -> None
     file = "device,name,group\ntotal-1,A,Süd\ns2,B,sud\nSumme:,2,\n```\nSaved in May\n".encode()
     assert doubts(node, file) == [(3, "similar_group"), *((at, "no_vehicle") for at in (4, 5, 6))]
     assert done(node, "POST", "vehicles?skip=no_vehicle&correct=3", file)["added"] == 2
+    done(node, "POST", "vehicles", "device,group\ns2,Su\u0308d".encode())
     assert get(node, "vehicles/s2")["group"] == "Süd"
-    assert doubts(node, b"device,group\ns3,SUD") == [(2, "similar_group")]
+    assert doubts(node, b"device,group\ns3,SUD.") == [(2, "similar_group")]
     assert done(node, "POST", "vehicles", b"device,group\ntotal-1,SUD\ns2,SUD")["changed"] == 2
 
 

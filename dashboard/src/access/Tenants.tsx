@@ -99,7 +99,7 @@ function TenantEditor({ edited, onClose, onSaved }: EditorProps<Tenant>) {
   const [suspended, setSuspended] = useState(edited?.suspended ?? false);
   const [warnings, setWarnings] = useState<string[]>([]);
   const shared = useValue(session.fences).filter(
-    ({ properties }) => !properties.regions?.length,
+    ({ properties }) => !properties?.regions?.length,
   ).length;
   const save = async () => {
     const path = `tenants/${segment(name)}`;

@@ -33,7 +33,7 @@ pub enum FileFault {
     )]
     NoHeader { needed: &'static str },
     #[error(
-        "has the same meaning as the column {known:?}: remove one, or choose with the parameter \
+        "may mean the same as the column {known:?}: remove one, or choose with the parameter \
          `columns`, such as {columns}"
     )]
     RepeatedColumn { known: String, columns: String },

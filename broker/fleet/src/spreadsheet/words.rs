@@ -23,7 +23,7 @@ pub fn folded(text: &str) -> String {
         return text.to_ascii_lowercase();
     }
     let is_kept = |letter: &char| !('\u{300}'..='\u{36f}').contains(letter);
-    text.to_lowercase().nfd().filter(is_kept).collect()
+    text.to_lowercase().nfkd().filter(is_kept).collect()
 }
 
 /// The letters and digits of a [`folded`] text. Germans without the key `ä` type `ae`.

@@ -4,7 +4,6 @@ use csv::{Terminator, WriterBuilder};
 use meridian_shard::vehicles::Vehicle;
 
 use super::fields::VehicleField;
-pub use crate::spreadsheet::LineMistake;
 use crate::spreadsheet::is_like_formula;
 
 /// A file with these devices and their vehicles. Its byte order mark makes Excel read UTF-8.

@@ -8,6 +8,7 @@ use meridian_geo_engine::{device_name, key_prefix};
 use meridian_shard::DeviceKeys;
 use meridian_shard::vehicles::Vehicle;
 use serde::Serialize;
+use unicode_normalization::UnicodeNormalization as _;
 
 use super::file_rows::{VehicleFile, VehicleRow};
 use super::read::KeyedVehicle;
@@ -51,7 +52,7 @@ enum RowDoubt {
     )]
     LostZeros { known: String },
     #[error(
-        "differs from the group {known:?} only in case or accents: name the line in the parameter \
+        "may be another spelling of the group {known:?}: name the line in the parameter \
          `correct`, `keep` or `skip`"
     )]
     SimilarGroup { known: String },
@@ -148,7 +149,12 @@ impl KnownFleet {
             .map(|row| (row.key(&self.keys), &row.values.group));
         let wanted: HashMap<_, _> = wanted.collect();
         // Each tenant has its own groups.
-        let family = |key: &str, group: &str| (key_prefix(key).map(str::to_owned), folded(group));
+        let family = |key: &str, group: &str| {
+            (
+                key_prefix(key).map(str::to_owned),
+                folded(group.trim_end_matches('.')),
+            )
+        };
         let mut spellings: HashMap<_, BTreeSet<String>> = HashMap::new();
         for KeyedVehicle { key, vehicle } in &self.vehicles {
             // A file that changes all vehicles of a group renames that group.
@@ -169,6 +175,11 @@ impl KnownFleet {
             let all = all.or_insert_with(|| BTreeSet::from([group.clone()]));
             let other = all.first().filter(|_| !all.contains(group)).cloned();
             other.is_none_or(|known| {
+                // Unicode has two ways to write an accent, and they look the same.
+                if known.nfd().eq(group.nfd()) {
+                    *group = known;
+                    return true;
+                }
                 RowDoubt::SimilarGroup { known }.settle(row.line, group, choices, &mut file.preview)
             })
         });
