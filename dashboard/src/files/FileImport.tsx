@@ -87,9 +87,9 @@ function Preview<T extends { preview?: FilePreview }>(
     <Dialog title={file.name} onClose={onClose}>
       <div className="file-import">
         {props.children}
-        {shown && <Layout {...shown} />}
         {shown && <Questions {...shown} />}
         {problem && <Failure problem={problem} />}
+        {shown && <Layout {...shown} />}
         <footer>
           <p role="status">
             {isBusy ? t('loading') : (objection ?? (trial.data && props.summary(trial.data)))}
