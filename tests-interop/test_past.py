@@ -103,7 +103,7 @@ def test_the_past_keeps_its_vehicle_and_its_driver(office: Office, change: str) 
     (speeding,) = get(office.node, f"alerts?device={change}&type=deviceOverspeed")["data"]
     assert speeding.get("vehicle") == VAN
     for report in "trips", "stops", "distance", "visits", "speeding":
-        assert office.rows(report, change, "Vehicle", "Plate", "Group", "Driver") == [
+        assert office.rows(report, change, "Vehicle", "Number plate", "Group", "Driver") == [
             list(VAN.values())], report
     assert office.rows("groups", change, "Group", "Distance (km)") == [["North", "20"]]
     assert not office.rows("trips", change, groups=["South"])

@@ -103,7 +103,6 @@ export function xlsxOf(table: Table, notes: string[], words: Words): Promise<Blo
       },
       { sheet: words.t('report.notes'), data: notes.map((note) => [xlsxText(note)]) },
     ],
-    {},
     { features: [filterOf(table)] },
   ).toBlob();
 }

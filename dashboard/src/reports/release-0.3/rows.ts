@@ -1,6 +1,6 @@
 // The rows of the reports, as pure functions of trips and alerts.
 
-import type { Alert, Fence, Schemas, Trip, VehicleReport } from '../../api/types';
+import type { Alert, Fence, GroupRow, Trip, VehicleReport } from '../../api/types';
 import { type Place, isInFence, placeName } from '../../fences/places';
 import { type Span, dateOf } from '../../i18n/calendar';
 import type { ReportName } from '../request';
@@ -139,7 +139,7 @@ export function rowsOf(
 
 /** The sums of the days of each group or driver. */
 export function sumsBy(field: 'group' | 'driver', vehicles: VehicleReport[]) {
-  const byName = new Map<string | null, Schemas['DrivingSums']>();
+  const byName = new Map<string | null, Omit<GroupRow, 'group'>>();
   for (const { [field]: name = null, days } of vehicles) {
     if (!days?.length) continue;
     const row = byName.get(name) ?? { vehicles: 0, trips: 0, driving_ms: 0, distance_m: 0 };
