@@ -38,6 +38,7 @@ fn engine(properties: &str) -> GeoEngine {
         max_future_ms: i64::MAX,
     });
     engine.count_every_message(Some(StopRules::default()));
+    engine.infer_unseen(true);
     engine.set_fences(Arc::new(FenceIndex::new(vec![Arc::new(
         Fence::from_geojson(&text, 3).expect("a fence"),
     )])));

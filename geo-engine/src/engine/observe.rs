@@ -69,13 +69,24 @@ impl GeoEngine {
         resend: bool,
         now_ms: i64,
     ) -> Observation {
-        if let Some(pending) =
-            pending.filter(|pending| !self.is_needless_jump(device, pending, fix))
-        {
-            self.touch(device, pending);
+        let mut elapsed = Vec::new();
+        if let Some(pending) = pending {
+            // The leader puts a device at the first of several outliers that agree.
+            let is_jump = self.infers_unseen
+                && (pending.last.at, pending.last.ts_ms) == (fix.at, fix.ts_ms.saturating_sub(1));
+            let travel = match is_jump {
+                true => self.travel_to(device, fix),
+                false => Some(Travel::Driven),
+            };
+            if travel.is_none() {
+                elapsed = self.end_silence(device, fix.ts_ms);
+            }
+            // The end of a tunnel is no jump, but the leader may not have known the tunnel yet.
+            if travel != Some(Travel::Hidden) {
+                self.touch(device, pending);
+            }
         }
-        let mut elapsed = self.end_silence(device, fix.ts_ms);
-        elapsed.extend(self.catch_up_with_hours(device, fix.ts_ms));
+        elapsed.extend(self.end_silence_with(device, fix));
         let observation = self.place(device, region, fix, resend, now_ms);
         let remark = match observation.class {
             Class::Accepted => None,

@@ -143,7 +143,7 @@ impl GeoEngine {
 
     /// Applies the last change of hours before a fix at `until_ms`, if the clock has ceased to
     /// follow them. So a vehicle that is taken after a week of sleep still leaves its fence.
-    pub(super) fn catch_up_with_hours(&mut self, name: &str, until_ms: i64) -> Option<Elapsed> {
+    fn catch_up_with_hours(&mut self, name: &str, until_ms: i64) -> Option<Elapsed> {
         self.settings
             .max_silence_ms
             .filter(|_| self.fences.has_schedules())?;
@@ -206,6 +206,25 @@ impl GeoEngine {
             last,
             alerts,
         })
+    }
+
+    /// Judges the silence that `fix` ends. An outlier ends none, because the log has outliers that
+    /// agree only if they come in separate messages.
+    pub(super) fn end_silence_with(&mut self, name: &str, fix: &Fix) -> Vec<Elapsed> {
+        let Some(tracked) = self.devices.get(name) else {
+            return Vec::new();
+        };
+        let (last, step) = (&tracked.device.last, self.next_step(name, tracked));
+        let is_due = step.is_some_and(|step| step.final_ms < fix.ts_ms)
+            || last.ts_ms + HOURS_COUNT_MS < fix.ts_ms;
+        let is_outlier =
+            || self.is_outlier(last.ts_ms, last.at, fix) && self.travel_to(name, fix).is_none();
+        if !is_due || self.infers_unseen && is_outlier() {
+            return Vec::new();
+        }
+        let mut elapsed = self.end_silence(name, fix.ts_ms);
+        elapsed.extend(self.catch_up_with_hours(name, fix.ts_ms));
+        elapsed
     }
 
     /// Judges the silence of a device before a fix at `until_ms`.

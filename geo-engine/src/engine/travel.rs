@@ -8,7 +8,6 @@ use crate::device::TrackedDevice;
 use crate::fix::Fix;
 use crate::halt::Halt;
 use crate::movement::{StopRules, TimedPoint};
-use crate::suppressed::Suppressed;
 
 /// A vehicle may drive this far between its start and its first fix, in metres.
 const FIRST_FIX_M_MAX: f64 = 10_000.0;
@@ -122,16 +121,11 @@ impl GeoEngine {
         state.motor.is_off() || has_rested && length_m > UNSEEN_M_MIN
     }
 
-    /// Whether `pending` only puts the device at the place of `fix`, although it has driven there.
-    /// The leader does so for outliers that agree, before the fixes in a tunnel are applied.
-    pub(super) fn is_needless_jump(&self, device: &str, pending: &Suppressed, fix: &Fix) -> bool {
-        let is_jump =
-            pending.last.at == fix.at && pending.last.ts_ms == fix.ts_ms.saturating_sub(1);
-        is_jump
-            && self.devices.get(device).is_some_and(|tracked| {
-                let step = self.step_to(&tracked.device, &tracked.device.last, fix);
-                step.is_some_and(|step| step.travel == Travel::Hidden)
-            })
+    /// The travel from the last fix of a device to a later one; `None` for an outlier, and for an
+    /// unknown device.
+    pub(super) fn travel_to(&self, device: &str, fix: &Fix) -> Option<Travel> {
+        let state = &self.devices.get(device)?.device;
+        Some(self.step_to(state, &state.last, fix)?.travel)
     }
 }
 

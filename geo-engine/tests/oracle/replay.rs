@@ -47,6 +47,7 @@ pub(crate) fn run(case: &Case, path: Path) -> Outcome {
     engine.set_fences(case.fences.clone());
     // The written rules hold whether or not every message counts.
     engine.count_every_message((path == Path::Suppress).then(StopRules::default));
+    engine.infer_unseen(true);
     let mut outcome = Outcome {
         engine,
         pending: HashMap::new(),
