@@ -71,13 +71,14 @@ def test_a_repetition_by_a_broker_changes_nothing(brokers, bridge):
         trackers.publish(topic, fix(60, alarm="sos"), retain=True)
         until(lambda device=device: "alarm" in types(node, device))
         trackers.publish(topic, fix(60.01))
-    until(lambda: len(center.received) == 6)
+    until(lambda: len(center.received) >= 6)
     until(lambda: all(types(node, device)[-1] == "deviceOffline" for device in topics))
     before = {device: types(node, device) for device in topics}
     trackers.close()
 
-    for count in (9, 12):
+    for _ in range(2):
         site.stop()
+        count = len(center.received) + 3
         site.start()
         until(lambda count=count: len(center.received) >= count)
     assert {device: types(node, device) for device in topics} == before

@@ -110,7 +110,7 @@ impl<'a> BridgeIntake<'a> {
         let (broker, tracking, resend) = (self.broker, &self.broker.tracking, publish.dup);
         let may_repeat = message.retain
             && tracking.reads(&message.topic)
-            && self.retained.is_first(&message.topic);
+            && self.retained.may_repeat(&message.topic, &message.payload);
         // A stored message that has come live before, without the flag, is not retained here.
         let is_stored = self.bridge.subscriber.flags_only_stored();
         let published = async move {

@@ -3,33 +3,44 @@
 //! `retained message ─► **repetitions** ─► judge, or only the log`.
 //! A repetition is retained and delivered like any message, but says nothing about its device.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::hash::BuildHasher as _;
+use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_geo_engine::{Fix, FixError, Residence};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 
 use super::Tracking;
 use crate::agreed::LogVersion;
-use crate::router::{RoutedMessage, fnv1a, topic};
+use crate::router::{RoutedMessage, topic};
 use crate::shards::{Question, Respondent, Shard, Shards};
 
 /// Limit of [`RetainedTopics`]. Each message of a further topic counts as its first one.
 const TOPICS_MAX: usize = 100_000;
+/// A broker may repeat a topic several times for so long. mosquitto does it twice after a restart.
+const REPETITION_WINDOW: Duration = Duration::from_secs(30);
 
-/// The topics of positions to which one connection has sent a retained message, as hashes. A broker
-/// repeats a topic once for each connection, so an equal message after that comes from the device.
+/// The topics of positions to which one connection has sent retained messages, as hashes. Each has
+/// the time of its first such message, and the hash of the last payload.
 #[derive(Debug, Default)]
-pub struct RetainedTopics(HashSet<u64>);
+pub struct RetainedTopics(HashMap<u64, (Instant, u64)>);
 
 impl RetainedTopics {
-    /// Notes a retained message. Returns whether it is the first one of its topic.
-    pub fn is_first(&mut self, topic: &TopicName) -> bool {
-        let hash = fnv1a(&[topic.as_str()]);
-        match self.0.len() < TOPICS_MAX {
-            true => self.0.insert(hash),
-            false => !self.0.contains(&hash),
+    /// Notes a retained message. Returns whether a broker may be repeating it. Equal messages later
+    /// in a connection come from a device that stands still.
+    pub fn may_repeat(&mut self, topic: &TopicName, payload: &[u8]) -> bool {
+        let hasher = self.0.hasher();
+        let (topic, payload) = (hasher.hash_one(topic.as_str()), hasher.hash_one(payload));
+        if let Some((first_at, last)) = self.0.get_mut(&topic) {
+            return std::mem::replace(last, payload) == payload
+                && runtime::since(*first_at) < REPETITION_WINDOW;
         }
+        if self.0.len() < TOPICS_MAX {
+            self.0.insert(topic, (runtime::now(), payload));
+        }
+        true
     }
 }
 
@@ -66,7 +77,7 @@ impl Tracking {
         self.geo.input(topic).is_some() || self.geo.is_feed(topic)
     }
 
-    /// Whether the [first](RetainedTopics) retained message of a topic equals the one that is
+    /// Whether a message that [may repeat](RetainedTopics::may_repeat) equals the one that is
     /// retained here. `resend`: the message has the DUP flag.
     pub async fn is_repetition(&self, message: &RoutedMessage, resend: bool) -> bool {
         let may_repeat = match self.geo.input(&message.topic) {

@@ -153,7 +153,7 @@ impl Publishing<'_> {
                     .publications
                     .retained
                     .get_or_insert_default()
-                    .is_first(topic)
+                    .may_repeat(topic, &publish.payload)
         })
     }
 
