@@ -13,6 +13,17 @@ use crate::status::Status;
 /// A device repeats an alarm while its cause lasts. An alarm that is at most so much older than the
 /// last one is such a repetition, in milliseconds.
 const ALARM_LASTS_MS: i64 = 300_000;
+/// The alarms that call for help. A button or a sensor may send nothing between two calls.
+const CALLS_FOR_HELP: [&str; 8] = [
+    "sos",
+    "panic",
+    "emergency",
+    "general",
+    "accident",
+    "crash",
+    "fallDown",
+    "manDown",
+];
 
 /// Times of the newest statements, by the device's clock; 0 before the first one.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -59,6 +70,26 @@ impl TrackedDevice {
     /// Whether the device has raised this alarm already, and goes on with it.
     fn has_alarm(&self, alarm: &str, ts_ms: i64) -> bool {
         self.alarm.as_deref() == Some(alarm) && ts_ms >= self.told.alarm_ms - ALARM_LASTS_MS
+    }
+
+    /// Whether `alarm` is the device's last call for help again, after a pause.
+    pub(crate) fn calls_again(&self, alarm: Option<&str>, ts_ms: i64) -> bool {
+        let is_call = |part: &str| {
+            CALLS_FOR_HELP
+                .iter()
+                .any(|call| call.eq_ignore_ascii_case(part.trim()))
+        };
+        // A suppressed fix repeats the alarm, too, and moves only `last`.
+        alarm.is_some_and(|alarm| alarm.split(',').any(is_call))
+            && alarm == self.alarm.as_deref()
+            && ts_ms.saturating_sub(self.told.alarm_ms.max(self.last.ts_ms)) > ALARM_LASTS_MS
+    }
+
+    /// Ends the last call for help if `alarm` is a new one, so that the new one is raised.
+    pub(crate) fn end_earlier_call(&mut self, alarm: Option<&str>, ts_ms: i64) {
+        if self.calls_again(alarm, ts_ms) {
+            self.alarm = None;
+        }
     }
 
     /// Applies the statements of a message. `ts_ms` is their time. Returns the alerts.

@@ -163,6 +163,7 @@ impl GeoEngine {
             || state.stop.is_due(stops, fix)
             || self.settings.is_silent(state.reported.ts_ms, fix)
             || has_news(state, fix)
+            || self.infers_unseen && state.calls_again(fix.alarm.as_deref(), fix.ts_ms)
             || state.visits.iter().any(visit::Visit::is_counting)
             || visit::speed_changes(&self.fences, &state.visits, fix, speed_mps)
             || state.driving.changes(&self.driving_rules, fix, speed_mps);

@@ -425,3 +425,22 @@ fn any_message_with_an_alarm_raises_it_once() {
         assert_eq!(raised, expected, "seed {seed}");
     }
 }
+
+#[test]
+fn a_call_for_help_after_a_pause_is_a_new_alarm() {
+    for (alarm, pause_s, infers, expected) in [
+        ("sos", HOUR_S, true, 8),
+        ("door, Panic", 301, true, 8),
+        ("sos", 120, true, 1),
+        ("powerCut", HOUR_S, true, 1),
+        ("sos", HOUR_S, false, 1),
+    ] {
+        let mut engine = engine(r#""name":"The yard""#);
+        engine.infer_unseen(infers);
+        // Each message comes twice.
+        let fixes = (0..16).map(|at| with_alarm(fix(at / 2 * pause_s, 500.0), alarm));
+        let alerts = send_all(&mut engine, fixes);
+        let alarms = alerts.iter().filter(|text| text.contains("alarm"));
+        assert_eq!(alarms.count(), expected, "{alarm} {pause_s} {infers}");
+    }
+}

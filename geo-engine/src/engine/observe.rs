@@ -185,6 +185,9 @@ impl GeoEngine {
         let previous = step.map(|_| state.last.clone());
         let (step_m, elapsed_ms) = step.map_or((0.0, 0), |step| (step.length_m, step.elapsed_ms));
         let speed_calc_mps = step.map(|step| step.speed_mps);
+        if self.infers_unseen {
+            state.end_earlier_call(fix.alarm.as_deref(), fix.ts_ms);
+        }
         let has_news = has_news(state, fix);
         let arrival = visit::FixArrival {
             fix,

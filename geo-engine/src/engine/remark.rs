@@ -30,7 +30,10 @@ impl GeoEngine {
         let tracked = self.devices.get(device).map(|tracked| &tracked.device);
         let ts_ms = status.ts_ms.unwrap_or(now_ms);
         match tracked.or_else(|| self.unplaced.get(device)) {
-            Some(state) => state.is_news(&self.driving_rules, status, ts_ms),
+            Some(state) => {
+                state.is_news(&self.driving_rules, status, ts_ms)
+                    || self.infers_unseen && state.calls_again(status.alarm.as_deref(), ts_ms)
+            }
             None => !status.is_empty(),
         }
     }
@@ -51,6 +54,9 @@ impl GeoEngine {
         };
         let ts_ms = status.ts_ms.unwrap_or(now_ms);
         let before = (state.alarm.clone(), state.ignition);
+        if self.infers_unseen && !id.is_some_and(|id| state.recent.has(id)) {
+            state.end_earlier_call(status.alarm.as_deref(), ts_ms);
+        }
         let alerts = state.hear_once(&self.driving_rules, status, (id, ts_ms), None);
         let has_changed = before != (state.alarm.clone(), state.ignition);
         if has_changed {
@@ -84,6 +90,9 @@ impl GeoEngine {
         let unplaced = self.unplaced.entry(device.into());
         let state = unplaced.or_insert_with(|| TrackedDevice::unplaced(region));
         state.region = region.into();
+        if self.infers_unseen && !id.is_some_and(|id| state.recent.has(id)) {
+            state.end_earlier_call(status.alarm.as_deref(), ts_ms);
+        }
         let alerts = state.hear_once(&self.driving_rules, status, (id, ts_ms), None);
         (!alerts.is_empty()).then_some(Remark {
             ts_ms,

@@ -46,8 +46,9 @@ impl FixStep {
 }
 
 impl GeoEngine {
-    /// Whether the engine concludes what no fix shows: each kind of [`Travel`], and the entry of a
-    /// silent device when the hours of a fence begin. Release 0.3 does not.
+    /// Whether the engine concludes what no fix shows: each kind of [`Travel`], the entry of a
+    /// silent device when the hours of a fence begin, and the end of a call for help. Release 0.3
+    /// does not.
     pub fn infer_unseen(&mut self, infers: bool) {
         if std::mem::replace(&mut self.infers_unseen, infers) != infers {
             self.note_steps(|_| true);
