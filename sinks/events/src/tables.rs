@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn no_table_omits_a_column_by_mistake() {
         assert_eq!(omitted(&POSITION_ROWS), ["schema"]);
-        assert_eq!(omitted(&ALERT_ROWS), ["schema"]);
+        assert_eq!(omitted(&ALERT_ROWS), ["schema", "severity"]);
         assert_eq!(omitted(&CORRECTION_ROWS), ["schema"]);
         assert_eq!(omitted(&FIGURES_ROWS), ["schema", "event_id"]);
         assert_eq!(omitted(&MESSAGE_ROWS), ["schema"]);
