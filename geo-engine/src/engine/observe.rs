@@ -206,11 +206,7 @@ impl GeoEngine {
         alerts.extend(state.mark_online(now_ms));
 
         state.odometer_m += step_m;
-        // A moving device has reported its last position.
-        let from_reported_m = match state.reported.at == state.last.at {
-            true => step_m,
-            false => distance_m(state.reported.at, fix.at),
-        };
+        let from_reported_m = state.distance_from_report_m(fix, step_m);
         let reported = step.is_none()
             || from_reported_m > self.settings.min_distance_m
             || self.settings.is_silent(state.reported.ts_ms, fix)
@@ -327,6 +323,15 @@ impl TrackedDevice {
             dwell_ms: stood_ms,
             ..AlertFacts::new(kind, previous)
         })
+    }
+
+    /// The distance from the last reported position to `fix`, which is `step_m` from the last fix.
+    fn distance_from_report_m(&self, fix: &Fix, step_m: f64) -> f64 {
+        // A moving device has reported its last position.
+        match self.reported.at == self.last.at {
+            true => step_m,
+            false => distance_m(self.reported.at, fix.at),
+        }
     }
 
     /// Makes `fix` the last one. `step` has its id, and the time since the fix before; `None` while
