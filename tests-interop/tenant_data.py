@@ -9,8 +9,8 @@ from string import Template
 from typing import Any
 
 from plain_node import until
+from receivers import DECRYPT
 from tenant_fleet import Api, Client, add_tenant, add_user, position, sign_in
-from test_alert_rules import DECRYPT
 
 # The name of one tenant begins with that of the other, as its ids and regions then do.
 TENANTS = ("otter", "otters")
@@ -105,9 +105,11 @@ def add_settings(fleet: Fleet, web_host: str) -> None:
     """Adds the objects that need no device."""
     api, secret, only, regions = fleet.api, fleet.secret, fleet.fill_in("$only"), own_regions(fleet)
     add_user(api, fleet.user(only), role="viewer", regions=[fleet.region])
+    earlier = f"since=0&until={int(time.time()) - 24 * HOUR_S}"
     for device in "van", only:
         api.done("PUT", f"vehicles/{device}?region={fleet.region}",
                  {"name": secret, "group": "north" if device == "van" else only})
+        api.done("PUT", f"vehicles/{device}?region={fleet.region}&{earlier}", {"driver": secret})
     address = f"{fleet.name}@example.com"
     for name in "yard", only:
         api.done("POST", "tokens", {"name": name, "role": "viewer", "regions": [fleet.region]})

@@ -35,7 +35,7 @@ READS: dict[str, list[str]] = {
     "listAlerts": ["alerts", "alerts?acknowledged=true", "alerts?order=newest&type=alarm"],
     "listAcknowledgedAlerts": ["alerts/acknowledged"],
     "listChanges": ["audit?limit=1000"],
-    "listClients": ["clients", "clients?details=true", "clients?search=$only"],
+    "listClients": ["clients", "clients?details=true", "clients?search=$id"],
     "listSubscriptions": ["subscriptions", "subscriptions?topic=tenants/$name/%23",
                           "subscriptions?client=$id"],
     "listRetained": ["retained?limit=1000", "retained?topic=geo/$region/%23"],
@@ -64,7 +64,8 @@ READS: dict[str, list[str]] = {
     "getPosition": [*of_device("positions/{}"), *of_device("positions/{}", "at=$past&"),
                     *of_device("positions/{}", "consistency=linearizable&")],
     "getReport": [f"reports/{kind}?from=2020-01-01{device}"
-                  for kind in ("trips", "stops", "distance", "visits", "speeding", "groups")
+                  for kind in ("trips", "stops", "distance", "visits", "speeding", "groups",
+                               "drivers")
                   for device in ("", "&device=$region/van")],
     "listReportSchedules": ["report-schedules"],
     "listTenants": ["tenants"],
@@ -77,6 +78,7 @@ READS: dict[str, list[str]] = {
     "listVehicles": ["vehicles"],
     "exportVehicles": ["vehicles.csv"],
     "getVehicle": of_device("vehicles/{}"),
+    "listEarlierVehicles": of_device("vehicles/{}/earlier"),
     "metrics": ["/metrics"],
 }
 

@@ -176,6 +176,10 @@ def call_for_vehicles(api):
     assert api("listAlerts", query="group=North")["data"][0]["vehicle"]["plate"] == "A-1"
     assert api("importVehicles", body=b"device,colour\nspare,red\n")["added"] == 1
     api("removeVehicle", "spare")
+    earlier = f"region=hel&since=0&until={int(time.time()) - 86_400}"
+    api("putVehicle", "bus", query=earlier, body={"driver": "Driver 12"})
+    assert api("listEarlierVehicles", "bus")["data"]
+    assert api("getReport", "drivers", query="from=2020-01-01&device=bus")["drivers"]
     for kind in ("trips", "stops", "distance", "visits", "speeding", "groups"):
         report = api("getReport", kind, query="from=2020-01-01&device=bus&device=trailer")
         assert report["vehicles"] or report["groups"] or kind in ("stops", "speeding")

@@ -52,8 +52,8 @@ class Call(NamedTuple):
             body = about.fill_in(text).encode()
         answer = caller.api.call(self.method, about.fill_in(self.path), body)
         if self[:2] == ("POST", "jobs") and answer.status == 201:
-            # A tenant has room for only a few running jobs.
-            caller.api.done("POST", f"jobs/{answer.json['id']}/cancel")
+            # A tenant has room for only a few running jobs. One without devices ends by itself.
+            assert caller.api.call("POST", f"jobs/{answer.json['id']}/cancel").status in (200, 409)
         return answer
 
     @property
@@ -218,16 +218,6 @@ def test_sessions_tokens_and_links_stay_inside_their_tenant(world: World) -> Non
         assert tenant.secret in view and not world.leaks(tenant, "the link", view)
 
 
-def test_a_tenant_cannot_withdraw_the_command_of_another(world: World) -> None:
-    for owner in world.fleets:
-        command = owner.api.get(f"devices/van/commands?region={owner.region}")["data"][-1]["id"]
-        for tenant in world.tenants:
-            for query in "", f"?region={owner.region}":
-                answer = tenant.api.call("POST", f"devices/van/commands/{command}/withdraw{query}")
-                # No session keeps the command, so its owner comes too late.
-                assert answer.status == (409 if tenant is owner else 404), answer
-
-
 def test_equal_names_at_one_place_are_devices_that_never_meet(world: World) -> None:
     for tenant in world.tenants:
         only = tenant.fill_in("$only")
@@ -344,6 +334,17 @@ def test_the_same_requests_show_each_object_to_its_owner_and_to_the_provider(wor
                 if not (succeeds(answer) and is_shown):
                     findings.append(f"{name} shows {caller.name} no {tenant.name}: {answer}")
     expect_none(findings)
+
+
+def test_a_tenant_cannot_withdraw_the_command_of_another(world: World) -> None:
+    """Comes after the reads, because the audit log of a tenant repeats its requests."""
+    for owner in world.fleets:
+        command = owner.api.get(f"devices/van/commands?region={owner.region}")["data"][-1]["id"]
+        for tenant in world.tenants:
+            for query in "", f"?region={owner.region}":
+                answer = tenant.api.call("POST", f"devices/van/commands/{command}/withdraw{query}")
+                # No session keeps the command, so its owner comes too late.
+                assert answer.status == (409 if tenant is owner else 404), answer
 
 
 @pytest.mark.usefixtures("figures")
