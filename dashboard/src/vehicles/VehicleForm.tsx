@@ -30,10 +30,9 @@ interface Props {
   onStored?: (key: string) => void;
 }
 
-export function VehicleForm({ of, description, onClose, onStored }: Props) {
+function useStore({ onClose, onStored }: Props) {
   const { session } = useShared();
-  const { t, zone } = useWords();
-  const [earlier, setEarlier] = useState<EarlierVehicle>();
+  const { t } = useWords();
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<{ text: string; detail: string[] }>();
   const store = async (
@@ -51,6 +50,15 @@ export function VehicleForm({ of, description, onClose, onStored }: Props) {
       setBusy(false);
     }
   };
+  return { store, isBusy, error, setError };
+}
+
+export function VehicleForm(props: Props) {
+  const { of, description, onClose } = props;
+  const { session } = useShared();
+  const { t, zone } = useWords();
+  const [earlier, setEarlier] = useState<EarlierVehicle>();
+  const { store, isBusy, error, setError } = useStore(props);
   const submit = (event: FormEvent<HTMLFormElement>) => {
     event.preventDefault();
     const fields = fieldsOf(event.currentTarget);
