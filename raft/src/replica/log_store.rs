@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -54,6 +54,10 @@ struct LogStoreState {
     /// See [`crate::GroupOptions::stores_each_commit`].
     stores_each_commit: bool,
     purged: Option<Id>,
+    /// The index with which an empty log has begun. openraft allows another one than 0.
+    first_index: u64,
+    /// Counts purges and truncations, so that a read notices one that began meanwhile.
+    removals: u64,
     /// Bytes appended since the last snapshot. [`crate::group`] decides by them when to purge.
     bytes_since_snapshot: u64,
 }
@@ -218,24 +222,49 @@ impl LogStore {
     }
 
     /// The available entries from `start` to before `end`, with at most `bytes_max` of commands,
-    /// but at least one entry.
+    /// but at least one entry. A hole is an error: a reader must not get other entries instead.
     pub(crate) fn entries(
         &self,
         start: u64,
         end: u64,
         bytes_max: usize,
     ) -> io::Result<Vec<ConsensusEntry>> {
-        let (cached, end) = {
+        loop {
             let shared = self.shared();
-            let last = shared.last.map_or(0, |last| last.index() + 1);
-            let end = end.min(last);
-            if start >= end {
+            let behind = |id: Option<Id>| id.map_or(0, |id| id.index() + 1);
+            let range = start.max(behind(shared.purged)).max(shared.first_index)
+                ..end.min(behind(shared.last));
+            if range.is_empty() {
                 return Ok(Vec::new());
             }
-            let cached = shared.cache.range(start..end);
-            let cached: Vec<ConsensusEntry> = cached.map(|(_, entry)| entry.clone()).collect();
-            (cached, end)
-        };
+            let cached = shared
+                .cache
+                .range(range.clone())
+                .map(|(_, entry)| entry.clone())
+                .collect();
+            let removals = shared.removals;
+            drop(shared);
+            let entries = self.stored_and_cached(range.clone(), cached, bytes_max)?;
+            if self.shared().removals != removals {
+                continue;
+            }
+            return match first_missing(&entries, range, bytes_max == usize::MAX) {
+                None => Ok(entries),
+                Some(index) => Err(io::Error::other(format!(
+                    "the log of {} lacks its entry {index}: replace this node",
+                    self.group
+                ))),
+            };
+        }
+    }
+
+    /// The entries of the range that only the disk has, and then the `cached` ones.
+    fn stored_and_cached(
+        &self,
+        Range { start, end }: Range<u64>,
+        cached: Vec<ConsensusEntry>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<ConsensusEntry>> {
         let on_disk_end = cached.first().map_or(end, |entry| entry.log_id().index());
         let mut entries: Vec<ConsensusEntry> = Vec::new();
         let mut bytes = 0;
@@ -269,6 +298,19 @@ impl LogStore {
         }
         Ok(entries)
     }
+}
+
+/// The first index of `range` that `entries` lack. Unless `needs_all`, they may end early.
+fn first_missing(entries: &[ConsensusEntry], range: Range<u64>, needs_all: bool) -> Option<u64> {
+    let mut indexes = entries.iter().map(|entry| entry.log_id().index());
+    let count = if needs_all {
+        usize::MAX
+    } else {
+        entries.len().max(1)
+    };
+    range
+        .take(count)
+        .find(|wanted| indexes.next() != Some(*wanted))
 }
 
 /// The records of a log without entries that goes on behind entry `last`.
@@ -384,6 +426,9 @@ impl RaftLogStorage<Types> for LogStore {
                 shared.bytes_since_snapshot += change.bytes() as u64;
                 changes.push(self.change(change));
                 shared.cache.insert(id.index(), entry);
+                if shared.last.is_none() {
+                    shared.first_index = id.index();
+                }
                 shared.last = Some(id);
             }
         }
@@ -396,6 +441,7 @@ impl RaftLogStorage<Types> for LogStore {
         let from = last.map_or(0, |last| last.index() + 1);
         {
             let mut shared = self.shared();
+            shared.removals += 1;
             shared.cache.split_off(&from);
             shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
             // Truncating after the end must not move the end.
@@ -408,6 +454,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, upto: Id) -> Result<(), io::Error> {
         {
             let mut shared = self.shared();
+            shared.removals += 1;
             shared.purged = shared.purged.max(Some(upto));
             shared.last = shared.last.max(Some(upto));
             shared.cache = shared.cache.split_off(&(upto.index() + 1));

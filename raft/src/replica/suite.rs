@@ -122,8 +122,26 @@ impl RaftStateMachine<Types> for TransferredSnapshots {
     }
 }
 
-/// Builds stores with these options.
+/// Builds stores with these options, on a disk that stalls before each write of the log.
 struct Builder(StorageOptions);
+
+/// A store whose writes reach the disk only after a pause.
+fn with_stalls(disk: &Storage) -> Storage {
+    let (mut stalling, (queue, mut stalled)) = (disk.clone(), tokio::sync::mpsc::channel(64));
+    stalling.queue = queue;
+    // The store ends only when no sender of its queue is left.
+    let writer = disk.queue.downgrade();
+    tokio::spawn(async move {
+        while let Some(submission) = stalled.recv().await {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            let Some(writer) = writer.upgrade() else {
+                break;
+            };
+            assert!(writer.send(submission).await.is_ok());
+        }
+    });
+    stalling
+}
 
 impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
     async fn build(
@@ -131,7 +149,7 @@ impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
     ) -> Result<(TempDir, LogStore, TransferredSnapshots), StorageError<Types>> {
         let folder = tempfile::tempdir().expect("a folder");
         let storage = Storage::open(folder.path(), self.0.clone()).expect("opens");
-        let log = LogStore::open(&storage, GROUP).expect("opens");
+        let log = LogStore::open(&with_stalls(&storage), GROUP).expect("opens");
         let machine = Machine::open(
             Box::new(EmptyStateMachine),
             storage.clone(),
@@ -156,20 +174,21 @@ async fn log_tables_keep_to_what_openraft_demands() {
     Suite::test_all(builder).await.expect("all of it");
 }
 
+fn entry(index: u64) -> codec::ConsensusEntry {
+    let stored = v1::Entry {
+        log_id: Some(v1::LogId {
+            term: 1,
+            node: 1,
+            index,
+        }),
+        payload: Some(v1::entry::Payload::Command("command".into())),
+    };
+    codec::entry_from_disk(stored).expect("valid")
+}
+
 /// The other voters commit entries while the disk of this node stalls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applied_entries_stay_readable_while_the_disk_stalls() {
-    let entry = |index| {
-        let stored = v1::Entry {
-            log_id: Some(v1::LogId {
-                term: 1,
-                node: 1,
-                index,
-            }),
-            payload: Some(v1::entry::Payload::Command("command".into())),
-        };
-        codec::entry_from_disk(stored).expect("valid")
-    };
     for options in [StorageOptions::with_log_tables(), StorageOptions::default()] {
         let folder = tempfile::tempdir().expect("a folder");
         let disk = Storage::open(folder.path(), options).expect("opens");
@@ -197,6 +216,31 @@ async fn applied_entries_stay_readable_while_the_disk_stalls() {
                 assert!(disk.queue.send(submission).await.is_ok());
                 written.await.expect("written");
             }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hole_in_the_log_is_an_error_and_purged_entries_are_none() {
+    for options in [StorageOptions::with_log_tables(), StorageOptions::default()] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let disk = Storage::open(folder.path(), options).expect("opens");
+        let mut log = LogStore::open(&disk, GROUP).expect("opens");
+        log.append((0..5000).map(entry), IOFlushed::noop())
+            .await
+            .expect("submitted");
+        log.purge(entry(9).log_id).await.expect("purged");
+        log.trim_cache(99).expect("trimmed");
+        assert_eq!(log.entries(0, 200, usize::MAX).expect("read").len(), 190);
+        // The disk loses entries, and the first store does not learn of it.
+        let mut other = LogStore::open(&disk, GROUP).expect("opens");
+        other
+            .truncate_after(Some(entry(49).log_id))
+            .await
+            .expect("truncated");
+        for (first, bytes_max) in [(20, usize::MAX), (50, usize::MAX), (50, 100)] {
+            let error = log.entries(first, 200, bytes_max).expect_err("a hole");
+            assert!(error.to_string().contains("lacks its entry 50"), "{error}");
         }
     }
 }
