@@ -387,6 +387,20 @@ def test_the_rules_of_an_export_of_emqx_keep_their_order_and_never_widen(node, t
     assert "incomplete or damaged" in run_import(None, *arguments).stderr
 
 
+def test_each_ban_of_emqx_and_each_unread_table_is_reported(node, tmp_path):
+    bans = {"clientid_re ^stolen-": ("clientid_re", (("re_pattern", 0, b"ERCP"), b"^stolen-")),
+            "username_re ^old": ("username_re", b"^old"),
+            "peerhost_net 10.1.0.0/16": ("peerhost_net", ((10, 1, 0, 0), (10, 1, 255, 255), 16))}
+    write_table(tmp_path / "emqx_banned_rules", *((key, b"admin") for key in bans.values()))
+    write_table(tmp_path / "emqx_psk", (b"tracker", b"key"))
+    write_table(tmp_path / "emqx_admin")
+    arguments = ["emqx", "--acl", write_table(tmp_path / "emqx_acl"), "--deny-others"]
+    assert run_import(node, *arguments).returncode == 1
+    report = imported(node, *arguments, "--accept-wider")
+    assert sorted(places(report, "wider", "a ban")) == sorted(bans)
+    assert places(report, "left_out", "a table") == ["emqx_psk"]
+
+
 def test_vernemq_is_imported_and_gives_no_user_the_role_of_its_namesake(node, tmp_path):
     def line(user, password):
         salt = os.urandom(12)

@@ -25,7 +25,7 @@ mod vernemq;
 
 pub use aws_iot::import_aws_iot;
 pub use cluster::TargetCluster;
-pub use emqx::{EmqxFiles, EmqxHashing, import_emqx};
+pub use emqx::{EMQX_BAN_TABLES, EmqxFiles, EmqxHashing, import_emqx};
 pub use mosquitto::{MosquittoConfig, import_mosquitto};
 pub use plan::{ImportPlan, ImportedSecret, ImportedUser};
 pub use report::{FindingKind, ImportFinding, ImportReport};

@@ -2,6 +2,7 @@
 
 mod acl;
 mod conditions;
+mod other_tables;
 mod table;
 mod term;
 mod term_text;
@@ -9,6 +10,7 @@ mod users;
 
 use std::collections::HashSet;
 
+pub use other_tables::EMQX_BAN_TABLES;
 pub use users::EmqxHashing;
 
 use crate::audience::RuleAudience;
@@ -23,8 +25,8 @@ pub struct EmqxFiles<'a> {
     pub users: Option<&'a SourceFile>,
     /// The table `emqx_acl` and `acl.conf`, in the order of `authorization.sources`.
     pub acl: &'a [SourceFile],
-    /// The table `emqx_banned`.
-    pub banned: Option<&'a SourceFile>,
+    /// The other files of the export. Except for [`EMQX_BAN_TABLES`], their beginning is enough.
+    pub other_tables: &'a [SourceFile],
     /// The algorithm of the hashes.
     pub hashing: EmqxHashing<'a>,
     /// `user_id_type = clientid`.
@@ -46,14 +48,8 @@ pub fn import_emqx(files: &EmqxFiles<'_>) -> Result<ImportPlan, String> {
         superusers.extend(places.map(|(user, _)| user.place.clone()));
         plan.set_users(found.into_iter().map(|(user, _)| user).collect());
     }
-    if let Some(file) = files.banned {
-        for key in table::read_table(file, "emqx_banned")?.keys() {
-            let (kind, values) = key.tagged().unwrap_or_default();
-            let name = values.first().and_then(term::ErlangTerm::text);
-            let place = format!("{kind} {}", name.unwrap_or_default());
-            let text = "a ban is not imported: remove the user, or add a rule that forbids";
-            plan.report.wider(place.trim_end(), text);
-        }
+    for file in files.other_tables {
+        other_tables::report(file, &mut plan)?;
     }
     let mut rules = RuleList::default();
     if files.are_users_client_ids {

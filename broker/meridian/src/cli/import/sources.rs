@@ -1,17 +1,20 @@
 //! The products that `meridian import` knows, and their files.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use meridian_auth::tls::IdentityField;
 use meridian_import::{
-    EmqxFiles, EmqxHashing, ImportPlan, MosquittoConfig, SourceFile, TraccarFiles, import_aws_iot,
-    import_emqx, import_mosquitto, import_traccar, import_vernemq,
+    EMQX_BAN_TABLES, EmqxFiles, EmqxHashing, ImportPlan, MosquittoConfig, SourceFile, TraccarFiles,
+    import_aws_iot, import_emqx, import_mosquitto, import_traccar, import_vernemq,
 };
 
 /// The answers of AWS for 100,000 certificates have about half of this.
 const FILE_BYTES_MAX: u64 = 1 << 30;
+/// A table of EMQX without records is smaller than this.
+const EMPTY_TABLE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("files").required(true).multiple(true))]
@@ -106,16 +109,41 @@ pub(in crate::cli) struct EmqxArgs {
 }
 
 impl EmqxArgs {
+    /// The tables beside the given files.
+    fn other_tables(&self) -> Result<Vec<SourceFile>, String> {
+        let given = Vec::from_iter(self.users.iter().chain(&self.acl));
+        let mut tables = Vec::new();
+        for folder in BTreeSet::from_iter(given.iter().map(|path| path.with_file_name("."))) {
+            let failed = |path: &Path, error| format!("{}: {error}", path.display());
+            for entry in std::fs::read_dir(&folder).map_err(|error| failed(&folder, error))? {
+                let path = entry.map_err(|error| failed(&folder, error))?.path();
+                let is_given = given.iter().any(|one| one.file_name() == path.file_name());
+                let name = path
+                    .file_name()
+                    .unwrap_or_default()
+                    .to_string_lossy()
+                    .into_owned();
+                if EMQX_BAN_TABLES.contains(&&*name) {
+                    tables.push(read(&path)?);
+                } else if name.starts_with("emqx_") && !is_given && path.is_file() {
+                    let mut bytes = Vec::new();
+                    std::fs::File::open(&path)
+                        .and_then(|file| file.take(EMPTY_TABLE_BYTES_MAX).read_to_end(&mut bytes))
+                        .map_err(|error| failed(&path, error))?;
+                    tables.push(SourceFile { name, bytes });
+                }
+            }
+        }
+        tables.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(tables)
+    }
+
     pub(super) fn plan(&self) -> Result<ImportPlan, String> {
         let acl: Result<Vec<SourceFile>, String> = self.acl.iter().map(|path| read(path)).collect();
-        let banned = match &self.users {
-            Some(users) => if_present(&users.with_file_name("emqx_banned"))?,
-            None => None,
-        };
         import_emqx(&EmqxFiles {
             users: optional(self.users.as_deref())?.as_ref(),
             acl: &acl?,
-            banned: banned.as_ref(),
+            other_tables: &self.other_tables()?,
             hashing: EmqxHashing {
                 name: self.hash.as_deref(),
                 salt_position: self.salt_position.as_deref(),
