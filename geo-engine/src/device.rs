@@ -7,6 +7,7 @@ mod told;
 
 use std::sync::Arc;
 
+pub use told::CALLS_FOR_HELP;
 use told::Told;
 
 use crate::alert::{AlertFacts, AlertKind};

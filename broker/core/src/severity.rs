@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use meridian_auth::ClusterAccounts;
+use meridian_geo_engine::CALLS_FOR_HELP;
 use meridian_proto::v1;
 use meridian_shard::facts::{self, ClusterFacts};
 use serde::{Deserialize, Serialize};
@@ -98,18 +99,6 @@ const INFO_TYPES: [&str; 7] = [
     "ignitionOff",
     "proximityExit",
 ];
-/// The alarms that can mean a person in danger. `general` is the alarm of a tracker that has a
-/// button and names no reason.
-const CRITICAL_ALARMS: [&str; 8] = [
-    "sos",
-    "panic",
-    "emergency",
-    "general",
-    "accident",
-    "crash",
-    "fallDown",
-    "manDown",
-];
 
 /// The defaults. An alert that none of them names is a warning.
 #[must_use]
@@ -120,7 +109,7 @@ pub fn defaults() -> &'static [SeverityChoice] {
             reason: reason.map(str::to_owned),
             severity,
         };
-        let critical = CRITICAL_ALARMS.map(|reason| choice("alarm", Some(reason), Critical));
+        let critical = CALLS_FOR_HELP.map(|reason| choice("alarm", Some(reason), Critical));
         let info = INFO_TYPES.map(|kind| choice(kind, None, Info));
         critical.into_iter().chain(info).collect()
     });

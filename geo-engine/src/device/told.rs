@@ -14,7 +14,9 @@ use crate::status::Status;
 /// last one is such a repetition, in milliseconds.
 const ALARM_LASTS_MS: i64 = 300_000;
 /// The alarms that call for help. A button or a sensor may send nothing between two calls.
-const CALLS_FOR_HELP: [&str; 8] = [
+/// `general` is the alarm of a tracker that has a button and names no reason. `apply` depends on
+/// this list, so a change needs a new log format.
+pub const CALLS_FOR_HELP: [&str; 8] = [
     "sos",
     "panic",
     "emergency",
