@@ -2,6 +2,44 @@
 
 export interface components {
   schemas: {
+    ImportedUsers: {
+      preview?: components['schemas']['FilePreview'];
+      rules: components['schemas']['ImportedRecords'];
+      short_passwords: string[];
+      users: components['schemas']['ImportedRecords'];
+      users_in_file: number;
+    };
+    FilePreview: {
+      columns: string[];
+      encoding: string | null;
+      header: number;
+      mistake_count: number;
+      mistakes: unknown[];
+      rows: components['schemas']['PreviewRow'][];
+      sheet: string | null;
+      sheets: string[];
+      titles: string[];
+    };
+    PreviewRow: {
+      cells: string[];
+      line: number;
+    };
+    ImportedRecords: {
+      added: number;
+      changed: number;
+      removed: number;
+      unchanged: number;
+    };
+    SeverityChoice: {
+      reason?: string;
+      severity: components['schemas']['AlertSeverity'];
+      type: string;
+    };
+    AlertSeverity: 'info' | 'warning' | 'critical';
+    AlertSeverities: {
+      choices: components['schemas']['SeverityChoice'][];
+      defaults: components['schemas']['SeverityChoice'][];
+    };
     AccessRule: {
       clients?: string[];
       effect?: components['schemas']['AccessEffect'];
@@ -23,14 +61,18 @@ export interface components {
       devices: string[];
       enabled: boolean;
       escalation: components['schemas']['Escalation'] | null;
+      except_reasons: string[];
       fences: string[];
       groups: string[];
+      hours: components['schemas']['EventHours'] | null;
       interval_s: number;
       language: components['schemas']['MessageLanguage'];
       name: string;
       quiet: components['schemas']['QuietHours'] | null;
+      reasons: string[];
       recipients: components['schemas']['RuleRecipient'][];
       regions: string[];
+      severities: components['schemas']['AlertSeverity'][];
       time_zone: string;
       types: string[];
       units: components['schemas']['Units'];
@@ -44,7 +86,13 @@ export interface components {
       service?: string;
       to?: string;
     };
-    Channel: 'mail' | 'browser' | 'service';
+    Channel: 'mail' | 'browser' | 'service' | 'page';
+    EventHours: {
+      days?: number[];
+      from: string;
+      to: string;
+      whole_days?: number[];
+    };
     MessageLanguage: 'en' | 'de' | 'es' | 'fr';
     QuietHours: {
       days?: number[];
@@ -66,6 +114,7 @@ export interface components {
       browser: boolean;
       enabled: boolean;
       mail: boolean;
+      page: boolean;
       services: components['schemas']['ServiceChannel'][];
     };
     ServiceChannel: {
@@ -195,11 +244,13 @@ export interface components {
       regions: string[] | null;
       role?: components['schemas']['Role'];
       tenant?: string;
+      warnings?: string[];
     };
     Command: {
       answer: string | null;
       answered_ts: number | null;
       by: string | null;
+      confirmed_ts?: number;
       delivered_ts: number | null;
       device: string;
       expires_ts: number;
@@ -212,8 +263,9 @@ export interface components {
       sending?: boolean;
       sent_ts: number;
       state: components['schemas']['CommandState'];
+      withdrawn_ts?: number;
     };
-    CommandState: 'queued' | 'delivered' | 'answered' | 'expired';
+    CommandState: 'queued' | 'delivered' | 'answered' | 'expired' | 'withdrawn';
     CreatedToken: {
       created: number;
       expires: number | null;
@@ -344,10 +396,18 @@ export interface components {
       type: string;
     };
     FleetReport: {
+      drivers: components['schemas']['DriverRow'][];
       groups: components['schemas']['GroupRow'][];
       log_since: number | null;
       vehicle_count: number;
       vehicles: components['schemas']['VehicleReport'][];
+    };
+    DriverRow: {
+      distance_m: number;
+      driver: string | null;
+      driving_ms: number;
+      trips: number;
+      vehicles: number;
     };
     GroupRow: {
       distance_m: number;
@@ -359,6 +419,7 @@ export interface components {
     VehicleReport: {
       days?: components['schemas']['DayRow'][];
       device: string;
+      driver?: string;
       group?: string;
       name?: string;
       plate?: string;
@@ -366,6 +427,7 @@ export interface components {
       speeding?: components['schemas']['SpeedingRow'][];
       stops?: components['schemas']['StopRow'][];
       trips?: components['schemas']['TripRow'][];
+      vehicle_id: string;
       visits?: components['schemas']['VisitRow'][];
     };
     DayRow: {
@@ -396,10 +458,12 @@ export interface components {
     };
     TripRow: {
       arrival: number | null;
+      carried: boolean;
       departure: number;
       destination: components['schemas']['ReportPlace'] | null;
       distance_m: number;
       duration_ms: number | null;
+      estimated: boolean;
       origin: components['schemas']['ReportPlace'];
     };
     VisitRow: {
@@ -412,6 +476,8 @@ export interface components {
       added: number;
       changed: number;
       ignored_columns: string[];
+      known_devices?: number;
+      preview?: components['schemas']['FilePreview'];
       unchanged: number;
     };
     Job: {
@@ -453,13 +519,16 @@ export interface components {
     JobDevice: {
       command: components['schemas']['CommandRecord'] | null;
       device: string;
+      name?: string;
       region: string | null;
       state: components['schemas']['JobDeviceState'];
+      waiting_for?: components['schemas']['JobWait'];
     };
     CommandRecord: {
       answer: string | null;
       answered_ts: number | null;
       by: string | null;
+      confirmed_ts?: number;
       delivered_ts: number | null;
       device: string;
       expires_ts: number;
@@ -471,8 +540,20 @@ export interface components {
       region: string;
       sending?: boolean;
       sent_ts: number;
+      withdrawn_ts?: number;
     };
     JobDeviceState: 'waiting' | 'queued' | 'delivered' | 'answered' | 'expired' | 'unsent';
+    JobWait:
+      | 'region'
+      | 'connection'
+      | 'position'
+      | 'current_position'
+      | 'usable_position'
+      | 'parked'
+      | 'moving'
+      | 'inside'
+      | 'cluster'
+      | 'turn';
     NewCustomerLink: {
       arrived: number | null;
       by: string | null;
@@ -621,7 +702,7 @@ export interface components {
       units: components['schemas']['Units'];
     };
     ReportRhythm: 'day' | 'week';
-    ReportKind: 'trips' | 'stops' | 'distance' | 'visits' | 'speeding' | 'groups';
+    ReportKind: 'trips' | 'stops' | 'distance' | 'visits' | 'speeding' | 'groups' | 'drivers';
     SavedTenant: {
       limits: components['schemas']['TenantLimits'];
       name: string;
@@ -729,8 +810,10 @@ export interface components {
       recipient: components['schemas']['RuleRecipient'];
     };
     Trip: {
+      carried: boolean;
       distance_m: number;
       end: components['schemas']['Moment'] | null;
+      estimated: boolean;
       start: components['schemas']['Moment'];
       stop_s: number | null;
     };
@@ -777,6 +860,7 @@ export interface components {
       received_ts: number;
       region: string;
       schema: 'meridian.alert.v1';
+      severity?: components['schemas']['AlertSeverity'];
       shard: string;
       trip_m?: number;
       trip_started_ts?: number;
@@ -824,6 +908,135 @@ export interface components {
       speed_mps?: number;
       suppressed: number;
       ts: number;
+    };
+    AccessCheck: {
+      allowed: boolean;
+      may_connect: boolean;
+      reason: string | null;
+      unknown_user: boolean;
+    };
+    Change: {
+      action: string;
+      address: string;
+      node: number;
+      object: string;
+      result: components['schemas']['ChangeResult'];
+      tenant?: string;
+      ts: number;
+      user: string | null;
+    };
+    ChangeResult: 'done' | 'refused' | 'failed' | 'unknown';
+    ClientDetails: {
+      address?: string;
+      behind_ms: number | null;
+      client_id: string;
+      connected: boolean;
+      connected_at?: string;
+      dropped: number;
+      ended: components['schemas']['PastConnection'][];
+      home: string | null;
+      lag_events: number;
+      lag_s: number;
+      last_disconnect?: components['schemas']['PastConnection'] | null;
+      limits: components['schemas']['ClientLimits'];
+      listener?: string;
+      lost_events: number;
+      node: number | null;
+      persistent: boolean;
+      protocol?: string;
+      queued_bytes: number;
+      queued_messages: number;
+      refused: components['schemas']['PastConnection'][];
+      subscriptions: string[];
+      throttled: boolean;
+      user: string | null;
+      waiting_bytes: number;
+      waiting_messages: number;
+    };
+    ClientLimits: {
+      inflight: number;
+      packet_bytes: number;
+      queued_bytes: number;
+      queued_messages: number | null;
+      session_expiry_s: number;
+      subscriptions: number;
+    };
+    RetainedTopic: {
+      client_id: string | null;
+      content_type: string | null;
+      payload_bytes: number;
+      qos: number;
+      received_ts: number;
+      topic: string;
+    };
+    RetainedMessage: {
+      client_id: string | null;
+      content_type: string | null;
+      payload_base64: string;
+      payload_bytes: number;
+      qos: number;
+      received_ts: number;
+      topic: string;
+    };
+    ClientSubscription: {
+      client_id: string;
+      filter: string;
+      node: number | null;
+      qos: number;
+      user: string | null;
+    };
+    TraceLine: {
+      address?: string;
+      client_id?: string;
+      detail: string;
+      event: string;
+      node: number;
+      time: string;
+      user?: string;
+    };
+    RuleMessages: {
+      data: components['schemas']['RuleMessage'][];
+    };
+    RuleMessage: {
+      critical: boolean;
+      rule: string;
+      rule_name: string;
+      subject: string;
+      text: string;
+      ts: number;
+    };
+    RulePreview: {
+      alerts: number;
+      since: number | null;
+      vehicles: number;
+    };
+    ClusterActivity: {
+      missing: number[];
+      nodes: components['schemas']['NodeResources'][];
+      traffic: components['schemas']['ClusterTraffic'][];
+    };
+    NodeResources: {
+      cores: number;
+      cpu_percent: number | null;
+      id: number;
+      memory_bytes: number | null;
+      memory_max_bytes: number | null;
+    };
+    ClusterTraffic: {
+      connections: number;
+      dropped_per_s: number;
+      fixes_per_s: number;
+      received_per_s: number;
+      sent_per_s: number;
+      ts: number;
+    };
+    JobTrial: {
+      devices: number;
+    };
+    EarlierVehicle: {
+      since: number;
+      until: number;
+      vehicle: components['schemas']['VehicleDescription'];
     };
   };
   responses: never;
