@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import tenant_fleet
 from conftest import Broker
 from fleet_api import get, running, until
 from test_bridge import Client, Mosquitto
@@ -100,3 +101,17 @@ def test_a_bridge_receives_from_a_broker_that_grants_only_qos_0(brokers):
     until(lambda: "alarm" in types(node, "lossy"))
     assert "grants only QoS 0" in (node.folder / "log").read_text()
     tracker.close()
+
+
+def test_a_tracker_of_a_tenant_is_no_bridge(tmp_path):
+    with tenant_fleet.provider_of_node(tmp_path, GEO) as provider:
+        admin = tenant_fleet.add_tenant(provider, "acme", "acme:hel")
+        tenant_fleet.add_user(admin, "van2@acme", role="admin")
+        for device, user, client_id in ("van1", "admin", "van1"), ("van2", "van2", "modem"):
+            topic, sos = f"gps/acme:hel/{device}/position", fix(60, alarm="sos")
+            for _ in range(2):
+                with tenant_fleet.Client(provider.node, f"{user}@acme", client_id) as tracker:
+                    assert tracker.publish(topic, sos, retain=True) < 0x80
+            # A repetition is not judged, so it has no explanation.
+            path = f"devices/{device}/explain?region=acme:hel"
+            until(lambda path=path: len(admin.get(path)["data"]) == 2)

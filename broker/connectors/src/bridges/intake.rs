@@ -117,8 +117,9 @@ impl<'a> BridgeIntake<'a> {
             if let Some((_, turn_ended)) = previous {
                 let _closed = turn_ended.await;
             }
+            let accounts = broker.auth.cluster();
             let is_repetition = may_repeat
-                && (tracking.is_repetition(&message, resend).await
+                && (tracking.is_repetition(&message, resend, accounts).await
                     || is_stored && tracking.is_outdated(&message).await);
             publish_until_stored(broker, message, is_repetition).await;
             drop(turn);

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher as _;
 use std::time::{Duration, Instant};
 
+use meridian_auth::ClusterAccounts;
 use meridian_base::runtime;
 use meridian_geo_engine::{Fix, FixError, Residence};
 use meridian_mqtt::topic::TopicName;
@@ -21,6 +22,8 @@ use crate::shards::{Question, Respondent, Shard, Shards};
 const TOPICS_MAX: usize = 100_000;
 /// A broker may repeat a topic several times for so long. mosquitto does it twice after a restart.
 const REPETITION_WINDOW: Duration = Duration::from_secs(30);
+/// The connection handles no other message while it waits for the answer of another node.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The topics of positions to which one connection has sent retained messages, as hashes. Each has
 /// the time of its first such message, and the hash of the last payload.
@@ -79,9 +82,14 @@ impl Tracking {
 
     /// Whether a message that [may repeat](RetainedTopics::may_repeat) equals the one that is
     /// retained here. `resend`: the message has the DUP flag.
-    pub async fn is_repetition(&self, message: &RoutedMessage, resend: bool) -> bool {
+    pub async fn is_repetition(
+        &self,
+        message: &RoutedMessage,
+        resend: bool,
+        accounts: &ClusterAccounts,
+    ) -> bool {
         let may_repeat = match self.geo.input(&message.topic) {
-            Some((_, device)) => device != message.publisher.as_str(),
+            Some((_, device)) => !is_from_device(message, device, accounts),
             // The first attempt may have logged the message of a feed without its positions.
             None => !resend,
         };
@@ -135,9 +143,26 @@ impl Tracking {
         let asked = self
             .shards
             .ask(shard, &Repetition, query, Respondent::Replica);
-        asked.await.unwrap_or_else(|error| {
+        let Ok(answer) = runtime::timeout(ANSWER_TIMEOUT, asked).await else {
+            tracing::debug!(%topic, "A retained position counts as new: its shard is silent");
+            return v1::RepetitionAnswer::default();
+        };
+        answer.unwrap_or_else(|error| {
             tracing::debug!(%topic, %error, "A retained position counts as new");
             v1::RepetitionAnswer::default()
         })
     }
+}
+
+/// Whether the client id or the user of the publisher, without its tenant, is the device.
+fn is_from_device(message: &RoutedMessage, device: &str, accounts: &ClusterAccounts) -> bool {
+    let client_id = message.publisher.as_str();
+    let Some(user) = &message.owner.user else {
+        return client_id == device;
+    };
+    let user = user.as_str();
+    [client_id, user].contains(&device)
+        || accounts.tenant_of_user(user).is_some_and(|tenant| {
+            [tenant.short_id(client_id), tenant.short_user(user)].contains(&device)
+        })
 }

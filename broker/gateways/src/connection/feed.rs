@@ -26,8 +26,9 @@ type FeedOutcome = oneshot::Receiver<Result<(), CommandRefusal>>;
 pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish, may_repeat: bool) {
     let (broker, link) = (publishing.scope.broker, publishing.scope.link);
     let (id, resend) = (publish.packet_id, publish.dup);
+    let (tracking, accounts) = (&broker.tracking, broker.auth.cluster());
     let reports = match allowed_message(&publishing, &publish) {
-        Some(message) if may_repeat && broker.tracking.is_repetition(&message, resend).await => {
+        Some(message) if may_repeat && tracking.is_repetition(&message, resend, accounts).await => {
             publishing.publish_waiting(publish, true).await;
             return;
         }
