@@ -133,6 +133,13 @@ def test_a_workbook_is_read_as_it_is_shown(node: Broker) -> None:
     assert doubts(node, both, "vehicles?sheet=S1") == [(9, "rounded_number")]
 
 
+def test_long_titles_are_shortened(node: Broker) -> None:
+    header = row("device").replace("</row>", '<c t="s"><v>0</v></c>' * 50 + "</row>")
+    file = workbook(header + row("wide"), shared=f"<si><t>{'x' * 7000}</t></si>")
+    trial = done(node, "POST", "vehicles?dry_run=true", file)
+    assert max(map(len, trial["preview"]["titles"] + trial["ignored_columns"])) == 40
+
+
 def test_a_damaged_or_inflated_workbook_is_refused(node: Broker) -> None:
     whole = workbook(row("device") + row("x"))
     size_at = whole.index(b"PK\1\2") + 24

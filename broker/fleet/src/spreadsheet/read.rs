@@ -5,7 +5,7 @@ use tokio::sync::Semaphore;
 
 use super::choices::{FileChoices, RowChoice};
 use super::columns::{ColumnMeanings, FileKind, IGNORED, TITLE_LINES_MAX};
-use super::mistake::FileFault;
+use super::mistake::{FileFault, shortened};
 use super::preview::FilePreview;
 use super::row::{COLUMNS_MAX, SheetRow};
 use super::xlsx::Workbook;
@@ -156,7 +156,7 @@ impl Spreadsheet {
         let ColumnMeanings { names, rivals } = kind.meanings(header);
         // Without a known title, the first row may as well be data.
         let is_header = choices.header.is_some() || names.iter().any(|name| *name != IGNORED);
-        let title = |at: usize| header.cell(at).trim().to_owned();
+        let title = |at: usize| shortened(header.cell(at).trim());
         preview.header = line;
         preview.titles = (0..width).map(title).collect();
         preview.columns = choices.columns.clone().unwrap_or(names);
