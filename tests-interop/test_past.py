@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from conftest import Broker
-from fleet_api import call, done, get, running, until, yard
+from fleet_api import call, done, drive, get, running, until, yard
 from playwright.sync_api import Page, expect
 from receivers import mail_server
 
@@ -143,12 +143,58 @@ def test_a_van_with_a_new_tracker_stays_one_vehicle(office: Office) -> None:
     for device, hour, plate in ("swap-old", 8, "NEW-1"), ("swap-new", 14, "new 1"):
         office.send(device, way(hour, 10))
         office.describe(device, VAN | {"plate": plate})
-    assert office.rows("groups", "swap-*", "Vehicles", "Distance (km)") == [["1", "20"]]
     office.describe("swap-old", TRUCK)
+    assert office.rows("groups", "swap-*", "Vehicles", "Distance (km)") == [["1", "20"]]
     for query, devices in [("swap-new&same_vehicle=true", ["swap-old", "swap-new"]),
                            ("swap-old&same_vehicle=true", []), ("swap-old", ["swap-old"])]:
         found = office.report("trips", f"device={query}")["vehicles"]
         assert [one["device"] for one in found] == devices
+
+
+@pytest.mark.parametrize(("case", "one", "other"), [
+    ("gap", {"plate": "M-AB 123"}, {"plate": "MA-B 123"}),
+    ("plate", {"plate": "n/a"}, {"plate": "n/a"}), ("name", {"name": "Van"}, {"name": "Van"})])
+def test_vehicles_that_look_alike_stay_apart(
+        office: Office, case: str, one: dict[str, str], other: dict[str, str]) -> None:
+    for device, vehicle in (f"{case}-1", one), (f"{case}-2", other):
+        office.send(device, way(8, 5))
+        office.describe(device, vehicle)
+    if one != other:
+        done(office.node, "DELETE", f"vehicles/{case}-2")
+    found = office.report("trips", f"device={case}-1&same_vehicle=true")["vehicles"]
+    assert [entry["device"] for entry in found] == [f"{case}-1"]
+
+
+def test_the_past_of_a_removed_vehicle_can_be_removed(office: Office) -> None:
+    office.describe("sold", VAN)
+    done(office.node, "DELETE", "vehicles/sold")
+    assert call(office.node, "DELETE", "vehicles/sold")[0] == 404
+    assert office.earlier("sold") == [VAN]
+    done(office.node, "DELETE", "vehicles/sold?since=0")
+    assert office.earlier("sold") == []
+    assert call(office.node, "DELETE", "vehicles/sold?since=0")[0] == 404
+
+
+def test_earlier_descriptions_stay_in_their_region(own_broker: Broker) -> None:
+    node, path = own_broker, "vehicles/mover"
+
+    def drivers(user: str) -> list[str]:
+        return [one["vehicle"]["driver"] for one in get(node, f"{path}/earlier", user)["data"]]
+
+    drive(node, "mover", 60, seconds_ago=600)
+    for driver in "Driver 1", "Driver 2":
+        done(node, "PUT", path, {"driver": driver})
+    (first,) = get(node, f"{path}/earlier")["data"]
+    drive(node, "mover", 60.01, region="tku")
+    done(node, "PUT", "users/root", {"password": "secret", "role": "admin"})
+    desk = {"password": "secret", "role": "dispatcher", "regions": ["tku"]}
+    done(node, "PUT", "users/desk", desk, "root")
+    done(node, "PUT", path, {"driver": "Driver 3"}, "desk")
+    assert drivers("desk") == ["Driver 2"]
+    assert call(node, "PUT", f"{path}?since=0", VAN, "desk")[0] == 403
+    assert call(node, "DELETE", f"{path}?since=0", user="desk")[0] == 403
+    done(node, "PUT", f"{path}?since={first['until']}", VAN, "desk")
+    assert drivers("root") == ["Driver 1"]
 
 
 def test_a_way_on_a_ferry_is_marked_and_is_no_driving(office: Office) -> None:

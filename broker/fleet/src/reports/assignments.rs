@@ -71,13 +71,27 @@ impl DescribedDevice<'_> {
             .get(self.key)
             .filter(|now| now.name == vehicle.name);
         let plate = vehicle.plate.as_ref().or_else(|| present?.plate.as_ref());
-        let plate = plate.map(|plate| plate.replace(|c: char| !c.is_alphanumeric(), ""));
+        let plate = plate.map(|plate| plain_plate(plate));
         match (plate.filter(|plate| !plate.is_empty()), &vehicle.name) {
-            (Some(plate), _) => format!("plate/{tenant}/{}", plate.to_uppercase()),
+            (Some(plate), _) => format!("plate/{tenant}/{plate}"),
             (None, Some(name)) => format!("name/{tenant}/{name}"),
             (None, None) => format!("device/{}", self.key),
         }
     }
+}
+
+/// A gap counts only between two letters or two digits: `M-AB 1` is `m ab1`, but not `MA-B 1`.
+fn plain_plate(plate: &str) -> String {
+    let mut plain = String::new();
+    for part in plate.split(|c: char| !c.is_alphanumeric()) {
+        if let Some((before, after)) = plain.chars().next_back().zip(part.chars().next())
+            && before.is_numeric() == after.is_numeric()
+        {
+            plain.push('-');
+        }
+        plain.push_str(&part.to_uppercase());
+    }
+    plain
 }
 
 /// The vehicle of a time; `None` if the report leaves that time out.

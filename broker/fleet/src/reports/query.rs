@@ -55,6 +55,7 @@ impl ReportVehicles<'_> {
         let (known, keys) = (&node.vehicles().all(), node.cluster.agreed.device_keys());
         let (mut chosen, mut present) = (ChosenVehicles::new(), BTreeMap::new());
         let (listed_keys, listed_ids) = self.keys_and_ids(keys);
+        let (mut used_ids, mut shared_ids) = (HashSet::new(), HashSet::new());
         let visit = |key: String, view: DeviceView| {
             let device = DescribedDevice {
                 key: &key,
@@ -62,14 +63,17 @@ impl ReportVehicles<'_> {
                 keys,
                 known,
             };
+            let now = device.present();
+            shared_ids.extend(used_ids.replace(now.vehicle_id.clone()));
             if listed_keys.contains(&key) || listed_ids.contains(device_name(&key)) {
-                present.insert(key.clone(), device.present());
+                present.insert(key.clone(), now);
             }
             let mut assignments = device.assignments(days);
             assignments.retain(|one| self.allows(&one.vehicle));
             chosen.insert(key, assignments);
         };
         DeviceSelection::all(scope).for_each(node, visit).await?;
+        keep_apart(&mut chosen, &mut present, &shared_ids);
         if let Self::Listed(listed) = self
             && !listed.devices.is_empty()
         {
@@ -109,6 +113,22 @@ impl ReportVehicles<'_> {
                 plate: vehicle.plate.clone(),
                 group: vehicle.group.clone(),
             }),
+        }
+    }
+}
+
+/// A plate or a name that several devices have at present, such as `n/a`, identifies no vehicle.
+fn keep_apart(
+    chosen: &mut ChosenVehicles,
+    present: &mut BTreeMap<String, VehicleReport>,
+    shared_ids: &HashSet<String>,
+) {
+    for (key, assignments) in chosen {
+        let vehicles = assignments.iter_mut().map(|one| &mut one.vehicle);
+        for vehicle in vehicles.chain(present.get_mut(key)) {
+            if shared_ids.contains(&vehicle.vehicle_id) {
+                vehicle.vehicle_id = format!("{}/{key}", vehicle.vehicle_id);
+            }
         }
     }
 }

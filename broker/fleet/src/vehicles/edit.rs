@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use meridian_auth::Scope;
 use meridian_base::runtime;
+use meridian_geo_engine::device_name;
 use meridian_node::catch_up::catch_up;
 use meridian_node::node::Node;
 use meridian_shard::vehicles::{self, Vehicle};
 
 use super::fields::VehicleField;
-use super::read::{self, KeyedVehicle, checked, key_and_region};
+use super::read::{KeyedVehicle, checked, key_and_region};
 use super::seen::SeenVehicles;
 use super::store::PastCorrection;
 use super::{VehicleError, store};
@@ -84,13 +85,14 @@ pub async fn put(
         let device = device.to_owned();
         return Err(VehicleError::OtherRegion { device });
     }
+    check_past(node, scope, &key, correction.as_ref())?;
     let changes = vec![vehicles::change(key.clone(), Some(&vehicle))];
     store::change_with_past(node, scope, changes, correction).await?;
     let vehicle = Arc::new(vehicle);
     Ok(KeyedVehicle { key, vehicle })
 }
 
-/// Removes the vehicle of the device with this name.
+/// Removes the vehicle of the device with this name. A correction needs no present description.
 pub async fn remove(
     node: &Node,
     scope: &Scope,
@@ -99,7 +101,41 @@ pub async fn remove(
     correction: Option<PastCorrection>,
 ) -> Result<(), VehicleError> {
     catch_up(node).await?;
-    let found = read::get(node, scope, device, region).await?;
-    let changes = vec![vehicles::change(found.key, None)];
+    let (key, _) = key_and_region(node, scope, device, region).await?;
+    let seen = SeenVehicles::read(node, scope, vec![key.clone()]).await?;
+    let known = store::all(node);
+    let last_earlier = correction
+        .as_ref()
+        .and(known.earlier(&key).values().next_back());
+    let last = known.get(&key).or(last_earlier);
+    if !last.is_some_and(|vehicle| seen.has(&key, vehicle)) {
+        let device = device.to_owned();
+        return Err(VehicleError::Unknown { device });
+    }
+    check_past(node, scope, &key, correction.as_ref())?;
+    let changes = vec![vehicles::change(key, None)];
     Ok(store::change_with_past(node, scope, changes, correction).await?)
+}
+
+/// Refuses a correction that reaches into an earlier description of another region.
+fn check_past(
+    node: &Node,
+    scope: &Scope,
+    key: &str,
+    correction: Option<&PastCorrection>,
+) -> Result<(), VehicleError> {
+    let Some(past) = correction else {
+        return Ok(());
+    };
+    for (end_ms, then) in store::all(node).earlier(key).range(past.since_ms + 1..) {
+        let region = then.region.as_ref();
+        if region.is_some_and(|region| !scope.has_region(region)) {
+            let device = device_name(key).to_owned();
+            return Err(VehicleError::PastInOtherRegion { device });
+        }
+        if past.until_ms.is_some_and(|until_ms| until_ms <= *end_ms) {
+            break;
+        }
+    }
+    Ok(())
 }

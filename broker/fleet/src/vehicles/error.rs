@@ -33,6 +33,11 @@ pub enum VehicleError {
     Unknown { device: String },
     #[error("device {device} {}", VehicleFault::OtherRegion)]
     OtherRegion { device: String },
+    #[error(
+        "device {device} was in another region at some of these times: choose a later beginning, \
+         or ask a user of both regions"
+    )]
+    PastInOtherRegion { device: String },
     #[error("the file has more than {VEHICLES_MAX} vehicles")]
     FileTooLong,
     #[error("nothing was imported, because the file has mistakes")]
@@ -58,7 +63,9 @@ impl OperationError for VehicleError {
             | Self::UndatedField
             | Self::Mistakes(_) => OperationErrorKind::Invalid,
             Self::Unknown { .. } => OperationErrorKind::NotFound,
-            Self::OtherRegion { .. } => OperationErrorKind::Forbidden,
+            Self::OtherRegion { .. } | Self::PastInOtherRegion { .. } => {
+                OperationErrorKind::Forbidden
+            }
             Self::FileTooLong => OperationErrorKind::TooLarge,
             Self::Export(_) | Self::Devices(_) | Self::NoLeader(_) => {
                 OperationErrorKind::Unavailable

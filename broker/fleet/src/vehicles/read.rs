@@ -105,7 +105,7 @@ pub async fn earlier(
     let seen = SeenVehicles::read(node, scope, vec![key.clone()]).await?;
     let (mut found, mut since_ms) = (Vec::new(), 0);
     for (&until_ms, vehicle) in store::all(node).earlier(&key) {
-        if seen.has(&key, vehicle) {
+        if seen.has_earlier(&key, vehicle) {
             found.push((since_ms..until_ms, Arc::clone(vehicle)));
         }
         since_ms = until_ms;

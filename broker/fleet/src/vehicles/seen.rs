@@ -46,6 +46,12 @@ impl SeenVehicles {
             })
     }
 
+    /// Whether the caller sees an earlier description, which stays in the region where it ended.
+    pub(super) fn has_earlier(&self, key: &str, then: &Vehicle) -> bool {
+        let region = then.region.as_ref();
+        self.has(key, then) && region.is_none_or(|region| self.regions.has(region))
+    }
+
     /// The region to which the device `key` publishes.
     pub(super) fn reported_region(&self, key: &str) -> Option<String> {
         self.reported.get(key)?.clone()

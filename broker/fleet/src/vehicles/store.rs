@@ -4,7 +4,7 @@
 
 mod past;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use meridian_auth::{Scope, Tenant};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
@@ -12,6 +12,8 @@ use meridian_base::runtime;
 use meridian_core::shards::CommandRefusal;
 use meridian_geo_engine::key_prefix;
 use meridian_node::node::Node;
+use meridian_queries::device_states::DeviceStates;
+use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::history::{DAY_MS, DEFAULT_RULES};
 use meridian_shard::log;
 use meridian_shard::vehicles::{self, Vehicles};
@@ -43,6 +45,8 @@ pub enum VehicleChangeError {
     TooLarge { bytes: usize },
     #[error(transparent)]
     FenceLimit(FenceLimitError),
+    #[error(transparent)]
+    Devices(#[from] QueryFailure),
     /// A limit of the whole cluster, as a tenant is told of it.
     #[error("the cluster has no room for this change: make smaller ones, or ask its operator")]
     NoRoom,
@@ -65,9 +69,10 @@ impl OperationError for VehicleChangeError {
                 OperationErrorKind::TooLarge
             }
             Self::FenceLimit(limit) => limit.kind(),
-            Self::Unknown(_) | Self::FencesOutdated(_) | Self::FencesFollowLater => {
-                OperationErrorKind::Unavailable
-            }
+            Self::Devices(_)
+            | Self::Unknown(_)
+            | Self::FencesOutdated(_)
+            | Self::FencesFollowLater => OperationErrorKind::Unavailable,
         }
     }
 
@@ -98,6 +103,7 @@ pub(super) async fn change_with_past(
     mut changes: Vec<log::VehicleChange>,
     correction: Option<PastCorrection>,
 ) -> Result<(), VehicleChangeError> {
+    let regions = reported_regions(node, scope, &changes, correction.is_some()).await?;
     let (known, now_ms) = (all(node), runtime::wall_ms());
     let prefixes = scope.tenant().map(|tenant| key_prefixes(node, tenant));
     let history = node.cluster.agreed.settings().in_log().history;
@@ -108,6 +114,7 @@ pub(super) async fn change_with_past(
         let plan = PastPlan {
             has_room: has_room_for_earlier(&known, &prefixes.unwrap_or_default()),
             known,
+            regions,
             now_ms,
             correction,
             // The history deletes whole days.
@@ -123,6 +130,27 @@ pub(super) async fn change_with_past(
     };
     let (changes, added) = runtime::blocking(plan).await;
     write(node, scope, changes, added).await
+}
+
+/// See [`PastPlan::regions`]. No shard is asked for a first description, which ends no other one.
+async fn reported_regions(
+    node: &Node,
+    scope: &Scope,
+    changes: &[log::VehicleChange],
+    is_correction: bool,
+) -> Result<HashMap<String, String>, QueryFailure> {
+    let (known, mut regions) = (all(node), HashMap::new());
+    for changes in changes.chunks(ANSWER_DEVICES_MAX) {
+        let mut keys = Vec::from_iter(changes.iter().map(|change| change.key.clone()));
+        keys.retain(|key| {
+            is_correction || known.get(key).is_some() || !known.earlier(key).is_empty()
+        });
+        let states = DeviceStates::read(node, scope, &keys).await?;
+        for key in &keys {
+            regions.extend(states.view(key).map(|view| (key.clone(), view.region)));
+        }
+    }
+    Ok(regions)
 }
 
 /// `added` is the number of new vehicles among the changes.

@@ -2,6 +2,7 @@
 //!
 //! `new description, its times ─► **past** ─► further records in the same log entry`.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use meridian_shard::log;
@@ -30,6 +31,8 @@ pub struct PastCorrection {
 /// The conditions that are the same for all vehicles of a change.
 pub(super) struct PastPlan {
     pub(super) known: Vehicles,
+    /// The regions of the changed devices that have sent a position, by key.
+    pub(super) regions: HashMap<String, String>,
     pub(super) now_ms: i64,
     /// `None` if the change holds from now on.
     pub(super) correction: Option<PastCorrection>,
@@ -76,18 +79,21 @@ impl PastPlan {
         } else {
             former.is_some()
         };
-        let count_max = match (self.has_room, stays_described) {
+        let region = self.regions.get(key);
+        let count_max = match (self.has_room, stays_described || region.is_some()) {
             (true, _) => OF_DEVICE_MAX,
             (false, true) => all.len().max(1),
-            // No other limit counts the devices without a present description.
-            (false, false) => 0,
+            // No other limit counts a device without a description and without a position.
+            (false, false) => all.len(),
         };
-        let former = former.map(|former| Vehicle {
+        let former = Arc::unwrap_or_clone(former.cloned().unwrap_or_default());
+        let former = Vehicle {
             icon: None,
             notes: None,
-            ..Vehicle::clone(former)
-        });
-        all.insert(NEVER_MS, Arc::new(former.unwrap_or_default()));
+            region: region.cloned().or(former.region),
+            ..former
+        };
+        all.insert(NEVER_MS, Arc::new(former));
         let mut new = new.unwrap_or_default();
         if let Some(correction) = &self.correction {
             correct(&mut all, correction, self.now_ms, &mut new);
@@ -150,6 +156,7 @@ mod tests {
     fn after_shifts(drivers: &str) -> PastPlan {
         let mut plan = PastPlan {
             known: Vehicles::default(),
+            regions: HashMap::from([("van".to_owned(), "hel".to_owned())]),
             now_ms: 0,
             correction: None,
             has_room: true,
@@ -217,6 +224,22 @@ mod tests {
         let mut plan = after_shifts("ABC");
         plan.has_room = false;
         assert_eq!(put(&mut plan, 'D'), "----CCDD");
+    }
+
+    #[test]
+    fn after_a_removal_without_room_the_next_driver_does_not_get_the_past() {
+        for (shifts, expected) in [("A", "----XXXX"), ("AB", "------XX")] {
+            let mut plan = after_shifts(shifts);
+            plan.has_room = false;
+            put(&mut plan, '-');
+            assert_eq!(put(&mut plan, 'X'), expected);
+        }
+    }
+
+    #[test]
+    fn without_room_a_device_that_has_sent_nothing_leaves_no_record() {
+        let mut plan = after_shifts("A");
+        (plan.has_room, plan.regions) = (false, HashMap::new());
         put(&mut plan, '-');
         assert_eq!(plan.known.all_earlier().count(), 0);
     }
