@@ -165,6 +165,18 @@ def test_a_withdrawn_command_never_arrives_and_a_sent_one_is_not_withdrawn(node:
     assert call(node, "POST", f"{path}/none/withdraw")[0] == 404
 
 
+def test_a_command_that_a_second_client_has_got_is_not_withdrawn(node: Broker) -> None:
+    path = "devices/twice/commands"
+    drive(node, "twice", 64)
+    sleeping(node, "twice")
+    peer = Peer(node, "new-modem", "5.0")
+    peer.subscribe("cmd/hel/twice/#", 0)
+    sent = done(node, "POST", path, {"name": "stop"})
+    assert peer.message(WAIT_S).topic == "cmd/hel/twice/stop"
+    assert call(node, "POST", f"{path}/{sent['id']}/withdraw")[0] == 409
+    peer.leave()
+
+
 def test_the_provider_reaches_and_counts_tenants_only_in_named_regions(own_broker: Broker) -> None:
     node = own_broker
     done(node, "PUT", "users/root", {"password": "secret", "role": "admin"})

@@ -34,7 +34,9 @@ pub(crate) struct CommandAnswer {
 
 type CommandPage = Paged<CommandAnswer>;
 
-fn shown(command: Arc<CommandRecord>) -> CommandAnswer {
+fn shown(mut command: Arc<CommandRecord>) -> CommandAnswer {
+    // The caller may have no right to see client ids.
+    Arc::make_mut(&mut command).unsent_after.clear();
     CommandAnswer {
         state: command.state(wall_ms()),
         command: Arc::unwrap_or_clone(command),

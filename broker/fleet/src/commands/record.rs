@@ -1,5 +1,6 @@
 //! A command as the meta group keeps it, and its fate.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_auth::{ClusterAccounts, RecordOwner};
@@ -48,6 +49,10 @@ pub struct CommandRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub withdrawn_ts: Option<i64>,
+    /// While it is being withdrawn: the last connection of each client that had it unsent.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(ignore)]
+    pub unsent_after: BTreeMap<String, u64>,
     /// Arrival of the position that has confirmed the conditions of its job.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -1,13 +1,18 @@
 //! Finds the sessions that have subscribed to a command, and those of its device among them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use meridian_cluster::SubscriptionsCall;
 use meridian_core::session::{Audience, MessageSource, SessionHandle};
 use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
 use meridian_shard::Offset;
 
 use super::message;
 use super::record::{CommandRecipient, CommandRecord};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The sessions that would get the command now. This node knows the queued ones of all nodes.
 pub(crate) fn subscribers(
@@ -38,4 +43,26 @@ pub(crate) fn is_device(node: &Node, command: &CommandRecord, session: &SessionH
         filters: &filters,
     };
     command.is_device(node.broker.auth.cluster(), recipient)
+}
+
+/// Whether the device is connected to another node, and subscribes to the command there. A silent
+/// node does not count, since no command could be withdrawn while one node is down.
+pub(super) async fn listens_elsewhere(node: &Node, command: &CommandRecord) -> bool {
+    let asked = SubscriptionsCall(v1::SearchSubscriptions {
+        topics: Some(command.topic()),
+        limit: u32::MAX,
+        ..Default::default()
+    });
+    let peers = &node.broker.dispatch.peers;
+    let answers = peers.call_all(asked, ANSWER_TIMEOUT).await.into_iter();
+    let found = answers.filter_map(|(_, answer)| answer.ok());
+    found.flat_map(|found| found.subscriptions).any(|one| {
+        let filter = one.filter.parse().ok();
+        let recipient = CommandRecipient {
+            client_id: &one.client_id,
+            user: Some(one.user.as_str()).filter(|user| !user.is_empty()),
+            filters: filter.as_slice(),
+        };
+        one.node.is_some() && command.is_device(node.broker.auth.cluster(), recipient)
+    })
 }

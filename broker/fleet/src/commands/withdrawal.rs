@@ -1,8 +1,9 @@
 //! Takes a command out of the session in which it waits for its device.
 //!
-//! `find the unsent copy ─► delete it in the log ─► check that the client has not connected
-//! meanwhile ─► record`. Only then is it certain that the device never gets the command.
+//! `find the unsent copy ─► note it ─► delete it in the log ─► check that the client has not
+//! connected meanwhile ─► record`. Only then is it certain that the device never gets the command.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,12 +19,14 @@ use meridian_node::node::Node;
 use meridian_shard::{Reply, StoredSession, log};
 
 use super::record::{CommandRecord, CommandState};
-use super::subscribers::{is_device, subscribers};
+use super::subscribers::{is_device, listens_elsewhere, subscribers};
 use crate::named_device::{NamedDevice, NamedDeviceError};
 
 /// Maximum wait for the leader of a home shard, and for a command on its way into a session.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 const SESSION_INTERVAL: Duration = Duration::from_millis(20);
+/// Limit of [`CommandRecord::unsent_after`].
+const NOTED_MAX: usize = 8;
 
 /// Why a command was not withdrawn.
 #[derive(Debug, thiserror::Error)]
@@ -85,12 +88,24 @@ pub async fn withdraw(
         CommandState::Delivered | CommandState::Answered => return Err(WithdrawError::Delivered),
         CommandState::Queued | CommandState::Expired => {}
     }
-    for copy in waiting_copies(node, &command, &record_id).await? {
+    let copies = waiting_copies(node, &command, &record_id).await?;
+    // By this note, a repeated call tells a deleted copy from one that was sent.
+    let noted = |command: &CommandRecord| {
+        let first = copies.iter().take(NOTED_MAX);
+        let clients = first.map(|copy| (copy.deletion.client_id.clone(), copy.connection_epoch));
+        Some(CommandRecord {
+            unsent_after: clients.collect(),
+            ..command.clone()
+        })
+    };
+    commands.update(&record_id, noted).await?;
+    for copy in copies {
         copy.delete(node).await?;
     }
     let withdrawn = |command: &CommandRecord| {
         command.withdrawn_ts.is_none().then(|| CommandRecord {
             withdrawn_ts: Some(wall_ms()),
+            unsent_after: BTreeMap::new(),
             ..command.clone()
         })
     };
@@ -98,18 +113,25 @@ pub async fn withdraw(
 }
 
 /// The unsent copies of a command, if each session of its device has one. Those of other sessions
-/// are among them, because a bridge could still pass one on.
+/// come last, and count because a bridge could still pass one on.
 async fn waiting_copies<'a>(
     node: &'a Node,
     command: &CommandRecord,
     record_id: &str,
 ) -> Result<Vec<UnsentCopy<'a>>, WithdrawError> {
+    let live = subscribers(node, command, record_id, Audience::Live);
+    let listens_here = live.iter().any(|session| is_device(node, command, session));
+    if listens_here || listens_elsewhere(node, command).await {
+        return Err(WithdrawError::MayBeSent);
+    }
     let key = key_of::<CommandRecord>(record_id);
     let (mut copies, mut has_device) = (Vec::new(), false);
     for session in subscribers(node, command, record_id, Audience::Queued) {
         let is_own = is_device(node, command, &session);
-        match UnsentCopy::find(node, &session, &key).await? {
+        let noted = command.unsent_after.get(&*session.client_id).copied();
+        match UnsentCopy::find(node, &session, &key, noted).await? {
             None if is_own => return Err(WithdrawError::MayBeSent),
+            Some(copy) if is_own => copies.insert(0, copy),
             copy => copies.extend(copy),
         }
         has_device |= is_own;
@@ -130,11 +152,14 @@ impl<'a> UnsentCopy<'a> {
         node: &'a Node,
         session: &SessionHandle,
         key: &str,
+        noted_epoch: Option<u64>,
     ) -> Result<Option<Self>, WithdrawError> {
         let client_id = &*session.client_id;
         let home = node.shards.get(node.shards.home_of(client_id));
         catch_up_with(node, home).await?;
-        let is_decided = |it: &StoredSession| it.record.connected || !places(it, key).is_empty();
+        let is_decided = |it: &StoredSession| {
+            noted_epoch.is_some() || it.record.connected || !places(it, key).is_empty()
+        };
         let has_arrived = || home.with_session(client_id, is_decided).unwrap_or(true);
         runtime::poll_until(
             runtime::now() + SESSION_TIMEOUT,
@@ -144,8 +169,11 @@ impl<'a> UnsentCopy<'a> {
         .await;
         let copy = home.with_session(client_id, |session| {
             let (record, settled) = (&session.record, places(session, key));
-            let is_unsent = !record.connected && *settled.first()? >= record.unsent_from;
-            is_unsent.then(|| UnsentCopy {
+            let is_unsent = match settled.first() {
+                Some(seq) => *seq >= record.unsent_from,
+                None => noted_epoch == Some(record.connection_epoch),
+            };
+            (is_unsent && !record.connected).then(|| UnsentCopy {
                 home,
                 deletion: log::Settle {
                     client_id: client_id.to_owned(),
