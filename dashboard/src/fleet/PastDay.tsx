@@ -43,14 +43,14 @@ export interface Moment {
 }
 
 export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment }) {
-  const { t, format, zone } = useWords();
+  const { t, zone } = useWords();
   const now = useNow();
   const [{ atMs, tripMs }, setMoment] = useMoment(vehicle.key, asked);
   // The day stays while one of its trips is shown, also beyond midnight.
   const [opened, setOpened] = useState(() => dateOf(tripMs ?? atMs, zone));
   const date = tripMs === null ? dateOf(atMs, zone) : opened;
   const day = useMemo(() => spanOf(date, date, zone), [date, zone]);
-  const { trips, trip, way, alerts, error } = useDay(vehicle, day, tripMs);
+  const { trips, trip, way, alerts, alertsSinceMs, error } = useDay(vehicle, day, tripMs);
   // The timeline includes a typed time. It must not change while its own slider moves.
   const [typedMs, setTyped] = useState(atMs);
   const range = trip ? spanOfTrip(trip, now) : busyHours(day, trips?.data, alerts, typedMs);
@@ -85,11 +85,8 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
         atMs={atMs}
         onMove={(ms) => setMoment({ atMs: ms, tripMs })}
       />
-      {typeof way?.completeSinceMs === 'number' && (
-        <p className="quiet">
-          {t('history.trailSince', { time: format.time(way.completeSinceMs) })}
-        </p>
-      )}
+      <CompleteSince part="trail" sinceMs={way?.completeSinceMs} />
+      <CompleteSince part="alerts" sinceMs={alertsSinceMs} />
       <DaySums vehicle={vehicle} date={date} />
       <section>
         <h2>{t('earlier.trips')}</h2>
@@ -106,6 +103,12 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
       <p className="quiet">{t('zone.note', { zone })}</p>
     </>
   );
+}
+
+function CompleteSince({ part, sinceMs }: { part: 'trail' | 'alerts'; sinceMs?: number | null }) {
+  const { t, format } = useWords();
+  if (typeof sinceMs !== 'number') return null;
+  return <p className="quiet">{t(`history.${part}Since`, { time: format.time(sinceMs) })}</p>;
 }
 
 /** The part of a day with its trips, its alerts and one more time. */
@@ -155,11 +158,13 @@ function useDay({ key }: Named, day: Span, tripMs: number | null) {
   );
   const fences = useValue(session.fences);
   const alerts = useMemo(
-    () => withoutVisits(events.answer ?? [], fences).filter((one) => severityOf(one) !== 'info'),
+    () =>
+      withoutVisits(events.answer?.data ?? [], fences).filter((one) => severityOf(one) !== 'info'),
     [events.answer, fences],
   );
   const error = trips.error ?? way.error ?? events.error;
-  return { trips: trips.answer, trip, way: way.answer, alerts, error };
+  const alertsSinceMs = events.answer?.completeSinceMs;
+  return { trips: trips.answer, trip, way: way.answer, alerts, alertsSinceMs, error };
 }
 
 /** Shows the way in place of the present vehicles, and keeps `fix` in view. `view` names the way. */

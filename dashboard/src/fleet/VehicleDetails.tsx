@@ -310,7 +310,8 @@ function Explained({ path }: { path: string }) {
       <ul className="lines">
         {data?.toReversed().map((fix, at) => (
           <li key={at}>
-            <time>{format.time(fix.heard)}</time> {resultInWords(fix, t)}
+            <time>{format.time(fix.heard)}</time>{' '}
+            {resultInWords(fix, data.slice(0, -at - 1), t, format)}
             {hasDetails && <NodeWords texts={[fix.detail]} />}
           </li>
         ))}

@@ -1,6 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest';
 
-import { completeSince, readPlace, readTrips } from './past';
+import { completeSince, readAlerts, readPlace, readTrips } from './past';
 
 const VAN = { key: 'van' };
 const { signal } = new AbortController();
@@ -45,4 +45,12 @@ it('a history that is not ready does not mean that there was no position', async
   expect(await readPlace(VAN, 100, signal)).toBeNull();
   answerWith(503, { detail: 'not ready' });
   await expect(readPlace(VAN, 100, signal)).rejects.toThrow('not ready');
+});
+
+it('a day with too many alerts says since when it has all', async () => {
+  const data = Array.from({ length: 2000 }, (_, at) => ({ ts: 2500 - at }));
+  answerWith(200, { data, meta: { cursor: 'more' } });
+  expect((await readAlerts(VAN, { sinceMs: 100 }, signal)).completeSinceMs).toBe(501);
+  answerWith(200, { data, meta: { cursor: null } });
+  expect((await readAlerts(VAN, { sinceMs: 100 }, signal)).completeSinceMs).toBeNull();
 });

@@ -71,10 +71,15 @@ export async function readTrips(
   };
 }
 
-export async function readAlerts(vehicle: Named, period: Period, signal: AbortSignal) {
+export async function readAlerts(
+  vehicle: Named,
+  period: Period,
+  signal: AbortSignal,
+): Promise<Entries<Alert>> {
   const [device, query] = partsOf(vehicle);
   const path = `alerts?device=${device}&${query}&${queryOf(period)}&order=newest`;
-  return (await list<Alert>(path, { max: ALERTS_MAX, signal })).data.reverse();
+  const { data, hasMore } = await list<Alert>(path, { max: ALERTS_MAX, signal });
+  return { data: data.toReversed(), completeSinceMs: hasMore ? data.at(-1)!.ts : null };
 }
 
 /** The last position up to a time; null if the history has none. */

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
 
-import type { Fence, Trip } from '../api/types';
+import type { ExplainedFix, Fence, Trip } from '../api/types';
 import { formatter } from '../i18n/format';
 import { translator } from '../i18n/text';
 import { fromDevice } from './vehicle';
-import { sentences, shortly, wayInWords } from './words';
+import { resultInWords, sentences, shortly, wayInWords } from './words';
 
 const NOW = 10_000_000;
 const fences = [
@@ -83,4 +83,35 @@ it('a parked or silent vehicle says since when', () => {
     'Offline for 1 h, last seen in Depot 3 and gone.',
   );
   expect(said(vehicle({}), 'es')[1]).toBe('Circula hacia el noreste a 43 km/h en Depot 3 y gone.');
+});
+
+it('the result of a fix has the values that decided', () => {
+  const t = translator('es');
+  const format = formatter('es', 'metric', t, () => NOW);
+  const fix = (result: ExplainedFix['result'], minute: number, lat: number, reason?: string) => ({
+    result,
+    reason,
+    heard: 0,
+    ts: minute * 60_000,
+    lat,
+    lon: 25,
+    detail: '',
+  });
+  const fixes = [
+    fix('reported', 0, 60),
+    fix('filtered', 4, 60.00018),
+    fix('late', 1, 60),
+    fix('rejected', 5, 61, 'outlier'),
+    fix('rejected', 9, 60, 'future'),
+    fix('reported', 6, 60),
+  ];
+  const words = fixes.map((one, at) => resultInWords(one, fixes.slice(0, at), t, format));
+  expect(words.map((text) => text.replace(/\s/g, ' '))).toEqual([
+    'La posición se publicó.',
+    'Filtrada: a solo 20 m de la última posición publicada.',
+    'Tardía: 3 min más antigua que una posición que ya había llegado.',
+    'Rechazada: el vehículo no puede haber recorrido 111 km en 1 min.',
+    'Rechazada: la hora está adelantada 9 min.',
+    'Publicada: a 0 m de la última posición publicada, 6 min después.',
+  ]);
 });

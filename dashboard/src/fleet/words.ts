@@ -3,6 +3,7 @@
 import type { ExplainedFix, Fence, Fix, Trip } from '../api/types';
 import { idOf, nameOf } from '../fences/draft';
 import { type AddressOf, coordinates, nameOrCoordinates, placeName } from '../fences/places';
+import { distanceM } from '../geo/geo';
 import type { Format } from '../i18n/format';
 import type { Translate } from '../i18n/text';
 import { type Vehicle, statusOf } from './vehicle';
@@ -143,9 +144,35 @@ const REFUSALS = [
   'no_fix',
 ] as const;
 
-/** Why a message counted or not. The node adds the numbers, in English. */
-export function resultInWords({ result, reason = '' }: ExplainedFix, t: Translate): string {
+/** The way and the time from the fix that the node has compared this one with, if it is listed. */
+function stepTo(fix: ExplainedFix, before: ExplainedFix[], format: Format) {
+  const isAccepted = ({ result }: ExplainedFix) => result === 'reported' || result === 'filtered';
+  const last = before.findLast(
+    isAccepted(fix) ? ({ result }) => result === 'reported' : isAccepted,
+  );
+  // A fix has its time and its place, or neither.
+  if (last?.ts === undefined || fix.ts === undefined) return null;
+  return {
+    distance: format.distance(distanceM([last.lon!, last.lat!], [fix.lon!, fix.lat!])),
+    duration: format.duration(Math.abs(fix.ts - last.ts)),
+  };
+}
+
+/** Why a message counted or not. `before` has the fixes that arrived before it, oldest first. */
+export function resultInWords(
+  fix: ExplainedFix,
+  before: ExplainedFix[],
+  t: Translate,
+  format: Format,
+): string {
+  const { result, reason = '', ts, heard } = fix;
   // A reason may name a field after a colon.
   const refusal = REFUSALS.find((code) => code === reason.split(':')[0]);
-  return t(result === 'rejected' && refusal ? `result.${refusal}` : `result.${result}`);
+  const code = result === 'rejected' && refusal ? refusal : result;
+  if (code === 'future' && ts)
+    return t('result.future.by', { duration: format.duration(ts - heard) });
+  const isCompared =
+    code === 'reported' || code === 'filtered' || code === 'late' || code === 'outlier';
+  const step = stepTo(fix, before, format);
+  return isCompared && step ? t(`result.${code}.by`, step) : t(`result.${code}`);
 }

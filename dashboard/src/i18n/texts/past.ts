@@ -24,6 +24,8 @@ export const en = {
   'earlier.lastPlace': 'At {time}, it was last seen {duration} before, at {place}.',
   'earlier.none': 'The history has no position up to {time}.',
   'history.since': 'Complete since {time}.',
+  'history.alertsSince':
+    'This day has too many alerts. The timeline shows only those since {time}.',
   'history.trailSince': 'The trail is complete since {time}.',
   'trip.way': '{from} to {to}',
   'trip.from': 'On the way from {from}',
@@ -68,6 +70,8 @@ export const de: typeof en = {
   'earlier.lastPlace': 'Um {time} war die letzte Position {duration} alt und lag bei {place}.',
   'earlier.none': 'Der Verlauf hat bis {time} keine Position.',
   'history.since': 'Die Daten sind vollständig seit {time}.',
+  'history.alertsSince':
+    'Dieser Tag hat zu viele Alarme. Die Zeitleiste zeigt nur die seit {time}.',
   'history.trailSince': 'Die Spur ist vollständig seit {time}.',
   'trip.way': 'Von {from} nach {to}',
   'trip.from': 'Unterwegs von {from}',
@@ -112,6 +116,8 @@ export const es: typeof en = {
   'earlier.lastPlace': 'A las {time} se había visto por última vez {duration} antes, en {place}.',
   'earlier.none': 'El historial no tiene ninguna posición hasta {time}.',
   'history.since': 'Datos completos desde {time}.',
+  'history.alertsSince':
+    'Este día tiene demasiadas alertas. La cronología solo muestra las posteriores a {time}.',
   'history.trailSince': 'El recorrido está completo desde {time}.',
   'trip.way': 'De {from} a {to}',
   'trip.from': 'En camino desde {from}',
@@ -156,6 +162,8 @@ export const fr: typeof en = {
   'earlier.lastPlace': 'À {time}, il avait été vu {duration} plus tôt, à {place}.',
   'earlier.none': 'L’historique n’a aucune position jusqu’à {time}.',
   'history.since': 'Les données sont complètes depuis {time}.',
+  'history.alertsSince':
+    'Cette journée compte trop d’alertes. La chronologie ne montre que celles depuis {time}.',
   'history.trailSince': 'Le tracé est complet depuis {time}.',
   'trip.way': 'De {from} à {to}',
   'trip.from': 'En route depuis {from}',
