@@ -3,11 +3,13 @@
 `make mixed-cluster` runs this file, with the program of that release in MERIDIAN_LAST_RELEASE.
 """
 
+import json
 import os
 
 from fleet_api import WAIT_S, call, done, drive, get, running, until
 from test_jobs import listening, states
 from test_records import ADMIN, add_users, at_once, raise_alarms
+from test_travel import Tracker
 
 
 def lead_meta(nodes, number):
@@ -41,6 +43,19 @@ def change_everything(node, nodes, name):
     assert [answer["by"] for answer in answers] == 3 * [name]
 
 
+def assert_equal_replicas(node, name):
+    """Only this release knows tunnels, towing, and the earlier drivers of a vehicle."""
+    car = Tracker(node, name).go(450, 22, ignition=True).go(780, 0, speed_mps=22).skip(0, 17_160)
+    car.go(450, 22).go(600, 0, ignition=False).go(450, 27, ignition=False)
+    message = {"topic": f"gps/hel/{name}/position", "qos": 1, "payload": json.dumps(car.fixes)}
+    done(node, "POST", "publish", message, ADMIN)
+    for driver in "Early shift", "Late shift":
+        done(node, "PUT", f"vehicles/{name}", {"driver": driver}, ADMIN)
+    for group in "hel", "meta":
+        compared = done(node, "POST", f"shards/{group}/verify", user=ADMIN)
+        assert compared["equal"], compared
+
+
 def test_each_release_takes_changes_whichever_release_leads(tmp_path):
     anonymous = "[auth]\nallow_anonymous = true\n"
     with running(tmp_path, 3, anonymous, os.environ["MERIDIAN_LAST_RELEASE"]) as nodes:
@@ -54,3 +69,4 @@ def test_each_release_takes_changes_whichever_release_leads(tmp_path):
                 lead_meta(nodes, leader)
                 for asked in 1, 3:
                     change_everything(nodes[asked - 1], nodes, f"van{upgraded}{leader}{asked}")
+            assert_equal_replicas(node, f"car{upgraded}")

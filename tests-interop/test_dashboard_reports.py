@@ -8,7 +8,6 @@ import gzip
 import io
 import itertools
 import json
-import os
 import pathlib
 import urllib.parse
 import urllib.request
@@ -302,23 +301,15 @@ def test_files_and_paper_have_all_rows(node: Broker, open_page: OpenPage) -> Non
         assert points == sorted(points) and moved <= set(points) <= set(sent)
 
 
-def test_a_row_leads_to_its_trip_and_both_give_pictures(
-        node: Broker, open_page: OpenPage, tmp_path: pathlib.Path) -> None:
-    folder = pathlib.Path(os.environ.get("MERIDIAN_PICTURES", tmp_path))
+def test_a_row_leads_to_its_trip(node: Broker, open_page: OpenPage) -> None:
     query = f"from={WEEK[0]}&to={WEEK[0]}&vehicle=van-1"
     page = open_page(f"http://127.0.0.1:{node.http}/#/reports?{query}", timezone_id=ZONE.key,
                      viewport={"width": 1280, "height": 760})
     row = page.locator("tbody tr").nth(2)
     origin, destination = (row.locator("td").nth(at).inner_text() for at in (1, 3))
-    page.screenshot(path=folder / "dashboard-reports.png")
     row.get_by_role("link").click()
     trip = page.locator(".trips button").nth(2)
     expect(trip).to_contain_text(f"{origin} to {destination}")
     expect(trip).to_have_attribute("aria-pressed", "true")
     trip.click()
     expect(trip).to_have_attribute("aria-pressed", "false")
-    if "MERIDIAN_PICTURES" in os.environ:
-        page.wait_for_selector(".map[data-ready]")
-        # The last details of the map. They matter for the picture only.
-        page.wait_for_timeout(5000)
-        page.screenshot(path=folder / "dashboard-day.png")
