@@ -43,7 +43,8 @@ def imported(node, *arguments):
 
 def places(report, kind, words):
     """The places of the findings with these words, without the folders of files."""
-    return [place.rsplit("/", 1)[-1] for finding in report["findings"]
+    return [place.rsplit("/", 1)[-1] if place.startswith("/") else place
+            for finding in report["findings"]
             if finding["kind"] == kind and words in finding["text"] for place in finding["places"]]
 
 
@@ -531,7 +532,8 @@ def test_a_certificate_of_aws_iot_keeps_the_rights_of_its_policies(certified):
 
 def test_the_fleet_of_traccar_becomes_vehicles_and_fences_with_the_same_events(node, tmp_path):
     report = imported(node, "traccar", TRACCAR)
-    assert sorted(places(report, "left_out", "")) == ["Area 4", "Area 5", "Eero", "Traccar", "b"]
+    left_out = sorted(places(report, "left_out", ""))
+    assert left_out == ["Area 4", "Area 5", "Eero", "Traccar", "a/b"]
     expected = {"name": 'Van "7", old', "group": "North", "driver": "Aino", "icon": "van",
                 "notes": "phone: +358 1"}
     assert expected.items() <= get(node, "vehicles/0356938").items()
