@@ -13,6 +13,7 @@ import time
 import urllib.request
 from collections.abc import Iterator
 
+import memory_limit
 import mqtt
 
 SPEED_MPS = 15
@@ -42,13 +43,16 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def running(program: pathlib.Path, folder: pathlib.Path, settings: str = "") -> Iterator[Broker]:
-    """Runs a broker with its data in `folder`. `settings`: further sections of its file."""
+def running(program: pathlib.Path, folder: pathlib.Path, settings: str = "",
+            memory_bytes: int | None = None, number: int = 1) -> Iterator[Broker]:
+    """Runs a broker with its data in `folder`. `settings`: further sections of its file.
+    `memory_bytes`: see `memory_limit`."""
     if not program.exists():
         sys.exit(f"{program} is missing: run make optimised")
     tcp, ws, http = free_ports(3)
     (folder / "meridian.toml").write_text(f"""
 [node]
+id = {number}
 data_dir = "{folder}/data"
 [listeners.tcp]
 bind = "127.0.0.1:{tcp}"
@@ -63,7 +67,11 @@ regions = ["bench"]
         command = [str(program), "serve", "-c", str(folder / "meridian.toml")]
         process = subprocess.Popen(command, stdout=log, stderr=log)
     broker = Broker(tcp, http, process)
-    try:
+    with contextlib.ExitStack() as stack:
+        stack.callback(process.wait)
+        stack.callback(process.kill)
+        if memory_bytes:
+            stack.enter_context(memory_limit.limited(process, folder / "data", memory_bytes))
         deadline = time.monotonic() + 60
         while True:
             with contextlib.suppress(OSError):
@@ -73,9 +81,6 @@ regions = ["bench"]
                 sys.exit(f"the broker did not start:\n{(folder / 'log').read_text()}")
             time.sleep(0.1)
         yield broker
-    finally:
-        process.kill()
-        process.wait()
 
 
 def place(vehicle: int, at_s: float) -> tuple[float, float]:
