@@ -103,6 +103,15 @@ impl Scope {
         self.regions.has(region)
     }
 
+    /// Whether it covers each region of its tenant, or else of the cluster.
+    #[must_use]
+    pub fn has_all_regions(&self) -> bool {
+        match self.tenant() {
+            Some(tenant) => tenant.regions.iter().all(|one| self.has_region(one)),
+            None => self.regions.names().is_none(),
+        }
+    }
+
     /// The name of the caller; `None` for background work, and if the API asks for no sign-in.
     #[must_use]
     pub fn user(&self) -> Option<&str> {

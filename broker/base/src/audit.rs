@@ -1,29 +1,35 @@
 //! The audit log: changes through the HTTP API, which the command line uses, too, with their users.
 //!
-//! `request ─► guard of the API ─► **audit** ─► log, GET audit`. Each node keeps the last changes
-//! that it has served in memory, and writes a log line with the target `audit` for each. An entry
-//! never has a part of a request's body, and so no secret.
+//! `request ─► guard of the API ─► **audit** ─► log, meta group`. A node writes a log line with the
+//! target `audit` for each change that it serves, and keeps the entry here until the cluster has
+//! stored it. An entry never has a part of a request's body, and so no secret.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use meridian_proto::NodeId;
-use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use utoipa::ToSchema;
 
-/// Entries that are kept of each action, so that a frequent one does not displace the others.
-const ENTRIES_MAX: usize = 500;
-/// Entries that are kept of each tenant: so many messages, and so many other changes.
-const TENANT_ENTRIES_MAX: usize = 200;
+use crate::random::random;
+use crate::runtime;
+
+/// Entries of one queue that wait to be stored. A further one displaces the oldest.
+const WAITING_MAX: usize = 200;
 /// Characters that are kept of a name.
 const NAME_CHARS_MAX: usize = 256;
 /// The frequent action: its lines are logged at the level `debug`.
 pub const PUBLISH: &str = "message.publish";
 
 /// One change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Change)]
 pub struct Entry {
+    /// Tells entries with equal content apart. Empty in an entry of a node of release 0.3.
+    #[serde(default)]
+    pub id: String,
     /// When the change was requested, epoch milliseconds.
     pub ts: i64,
     /// The node that served the request.
@@ -36,10 +42,15 @@ pub struct Entry {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub tenant: Option<String>,
+    /// The regions that the change can concern; absent for all regions of the tenant or the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub regions: Option<Vec<String>>,
     /// Address of the client, or of the proxy in between; `file` if a file was changed.
     pub address: String,
     /// Name of the action, such as `fence.put`.
-    pub action: &'static str,
+    #[schema(value_type = String)]
+    pub action: Cow<'static, str>,
     /// The object of the change, such as the id of a fence. Empty if there is none.
     pub object: String,
     /// Whether it was done. `unknown`: the request ended before the answer.
@@ -47,7 +58,7 @@ pub struct Entry {
 }
 
 /// Result of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = ChangeResult)]
 pub enum Outcome {
@@ -73,57 +84,116 @@ impl Outcome {
     }
 }
 
-/// Entries that displace each other. No tenant displaces those of another, or of the provider.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum EntryKind {
-    Action(&'static str),
-    Tenant { name: String, is_message: bool },
+/// The lists of a tenant, or of the provider. No list displaces entries of another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AuditList {
+    /// Changes that were made, or may have been made.
+    Changes,
+    /// Calls that have changed nothing.
+    Refusals,
+    /// Published messages.
+    Messages,
 }
 
-/// The last changes that this node has served.
+impl Entry {
+    /// A change of the provider that begins now.
+    #[must_use]
+    pub fn new(node: NodeId, address: String, action: &'static str, object: String) -> Self {
+        Entry {
+            id: format!("{:016x}", u64::from_be_bytes(random())),
+            ts: crate::clock::wall_ms(),
+            node,
+            user: None,
+            tenant: None,
+            regions: None,
+            address,
+            action: action.into(),
+            object,
+            result: Outcome::Unknown,
+        }
+    }
+
+    /// The list that keeps it.
+    #[must_use]
+    pub fn list(&self) -> AuditList {
+        match self.result {
+            Outcome::Refused => AuditList::Refusals,
+            _ if self.action == PUBLISH => AuditList::Messages,
+            _ => AuditList::Changes,
+        }
+    }
+
+    fn queue(&self) -> AuditQueue {
+        let list = self.list();
+        let action = (list == AuditList::Changes).then(|| self.action.clone());
+        (list, self.tenant.clone(), action)
+    }
+}
+
+/// A list, its tenant, and for changes their action.
+type AuditQueue = (AuditList, Option<String>, Option<Cow<'static, str>>);
+
+/// The entries of this node that the cluster has not stored yet.
 #[derive(Debug, Default)]
-pub struct AuditLog(Mutex<BTreeMap<EntryKind, VecDeque<Entry>>>);
+pub struct AuditLog(watch::Sender<BTreeMap<AuditQueue, VecDeque<Entry>>>);
 
 impl AuditLog {
-    /// Logs and keeps a change.
+    /// Logs a change, and lets it wait to be stored.
     pub fn record(&self, mut entry: Entry) {
         entry.object = shortened(&entry.object);
         entry.user = entry.user.as_deref().map(shortened);
         log(&entry);
-        let is_message = entry.action == PUBLISH;
-        let (kind, entries_max) = match entry.tenant.clone() {
-            Some(name) => (EntryKind::Tenant { name, is_message }, TENANT_ENTRIES_MAX),
-            None => (EntryKind::Action(entry.action), ENTRIES_MAX),
-        };
-        let mut kinds = self.0.lock();
-        let entries = kinds.entry(kind).or_default();
-        if entries.len() >= entries_max {
-            entries.pop_front();
-        }
-        entries.push_back(entry);
-    }
-
-    /// The last changes, newest first, at most `limit`.
-    #[must_use]
-    pub fn newest(&self, limit: usize) -> Vec<Entry> {
-        newest_among(self.0.lock().values().flatten().collect(), limit)
-    }
-
-    /// The same of the users of one tenant.
-    #[must_use]
-    pub fn newest_of(&self, tenant: &str, limit: usize) -> Vec<Entry> {
-        let kinds = self.0.lock();
-        let own = [false, true].into_iter().filter_map(|is_message| {
-            let name = tenant.to_owned();
-            kinds.get(&EntryKind::Tenant { name, is_message })
+        self.0.send_modify(|queues| {
+            let entries = queues.entry(entry.queue()).or_default();
+            if entries.len() >= WAITING_MAX {
+                entries.pop_front();
+            }
+            entries.push_back(entry);
         });
-        newest_among(own.flatten().collect(), limit)
     }
-}
 
-fn newest_among(mut entries: Vec<&Entry>, limit: usize) -> Vec<Entry> {
-    entries.sort_by_key(|entry| std::cmp::Reverse(entry.ts));
-    entries.into_iter().take(limit).cloned().collect()
+    /// Records a change, and waits for at most `timeout` until it is stored.
+    pub async fn record_and_wait(&self, entry: Entry, timeout: Duration) {
+        let (queue, id) = (entry.queue(), entry.id.clone());
+        self.record(entry);
+        let is_stored = || {
+            let queues = self.0.borrow();
+            queues
+                .get(&queue)
+                .into_iter()
+                .flatten()
+                .all(|one| one.id != id)
+        };
+        runtime::wait_until(self.0.subscribe(), timeout, is_stored).await;
+    }
+
+    /// Waits until one of `lists` has waiting entries.
+    pub async fn until_any_waits(&self, lists: &[AuditList]) {
+        let mut changes = self.0.subscribe();
+        let waits = changes.wait_for(|queues| queues.keys().any(|(list, ..)| lists.contains(list)));
+        drop(waits.await.expect("`self` has the sender"));
+    }
+
+    /// The waiting entries of `lists`. Those of a batch have one list and one tenant, and changes
+    /// also have one action. No batch is empty.
+    #[must_use]
+    pub fn waiting(&self, lists: &[AuditList]) -> Vec<Vec<Entry>> {
+        let queues = self.0.borrow();
+        let meant = queues.iter().filter(|((list, ..), _)| lists.contains(list));
+        meant.map(|(_, entries)| entries.clone().into()).collect()
+    }
+
+    /// Ends the wait of the batch that ends with `last`.
+    pub fn settle(&self, last: &Entry) {
+        self.0.send_modify(|queues| {
+            if let Some(entries) = queues.get_mut(&last.queue())
+                && let Some(at) = entries.iter().position(|one| one.id == last.id)
+            {
+                entries.drain(..=at);
+            }
+            queues.retain(|_, entries| !entries.is_empty());
+        });
+    }
 }
 
 fn log(entry: &Entry) {
@@ -134,7 +204,7 @@ fn log(entry: &Entry) {
                 user = entry.user.as_deref().unwrap_or("-"),
                 tenant = entry.tenant.as_deref(),
                 address = entry.address,
-                action = entry.action,
+                action = &*entry.action,
                 object = entry.object,
                 result = entry.result.as_str(),
                 "Change through the HTTP API"
@@ -156,31 +226,40 @@ fn shortened(name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn entry(ts: i64, action: &'static str) -> Entry {
+    fn entry(action: &'static str, result: Outcome) -> Entry {
+        let object = "x".repeat(2 * NAME_CHARS_MAX);
         Entry {
-            ts,
-            node: NodeId(1),
-            user: Some("ann".to_owned()),
-            tenant: None,
-            address: "192.0.2.1:5".to_owned(),
-            action,
-            object: "x".repeat(2 * NAME_CHARS_MAX),
-            result: Outcome::Done,
+            result,
+            ..Entry::new(NodeId(1), "192.0.2.1:5".to_owned(), action, object)
         }
     }
 
     #[test]
-    fn many_messages_do_not_displace_other_changes() {
+    fn messages_refusals_and_other_actions_do_not_displace_a_waiting_change() {
         let log = AuditLog::default();
-        log.record(entry(0, "fence.put"));
-        (1..10_000).for_each(|ts| log.record(entry(ts, PUBLISH)));
-        let newest = log.newest(usize::MAX);
-        assert_eq!(newest.len(), ENTRIES_MAX + 1);
+        log.record(entry("fence.put", Outcome::Done));
+        for _ in 0..1000 {
+            log.record(entry(PUBLISH, Outcome::Done));
+            log.record(entry("fence.put", Outcome::Refused));
+            log.record(entry("push.subscribe", Outcome::Done));
+        }
+        let batches = log.waiting(&[AuditList::Changes]);
         assert_eq!(
-            (newest[0].ts, newest[ENTRIES_MAX].action),
-            (9_999, "fence.put")
+            Vec::from_iter(batches.iter().map(Vec::len)),
+            [1, WAITING_MAX]
         );
-        assert_eq!(newest[0].object.len(), NAME_CHARS_MAX);
-        assert_eq!(log.newest(2).len(), 2);
+        assert_eq!(batches[0][0].object.len(), NAME_CHARS_MAX);
+    }
+
+    #[test]
+    fn an_entry_that_came_during_a_write_goes_on_waiting() {
+        let log = AuditLog::default();
+        let [first, second] = [(); 2].map(|()| entry("fence.put", Outcome::Done));
+        log.record(first.clone());
+        log.record(second.clone());
+        log.settle(&first);
+        assert_eq!(log.waiting(&[AuditList::Changes])[0][0].id, second.id);
+        log.settle(&second);
+        assert!(log.waiting(&[AuditList::Changes]).is_empty());
     }
 }

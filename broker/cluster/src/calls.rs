@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use meridian_base::audit;
 use meridian_base::runtime;
 use meridian_core::call::{
     AuditCall, Call as _, DrainCall, ExplainCall, ReadIndexCall, VersionCall,
@@ -22,7 +23,6 @@ use meridian_raft::{Handler, long_copy};
 use meridian_shard::{MetaReply, NodeRun};
 use parking_lot::Mutex;
 use prost::Message as _;
-use serde_json::{Value, json};
 
 use super::admission::{admit, knows_token};
 use super::copies::Copies;
@@ -199,13 +199,9 @@ fn confirm_membership(node: &Member, id: NodeId) -> Result<bool, v1::Refusal> {
     }
 }
 
-fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> Vec<Value> {
+fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> Vec<audit::Entry> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let entries = match tenant {
-        Some(tenant) => node.audit.newest_of(tenant, limit),
-        None => node.audit.newest(limit),
-    };
-    entries.iter().map(|entry| json!(entry)).collect()
+    crate::stored_audit::newest(node, tenant, &|entry| entry.node == node.meta.id, limit)
 }
 
 async fn drain_connection(registry: &Registry, client_id: &str) {

@@ -68,6 +68,7 @@ mod silence;
 mod sink_topics;
 mod standby;
 mod status;
+pub mod stored_audit;
 mod succession;
 mod successors;
 mod survey;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_base::audit;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport, long_copy};
@@ -174,14 +175,14 @@ impl_call!(v1::ReleaseDevice, |call| ReleaseDevice(call) => Index(u64));
 impl_call!(v1::ReleaseReplica, |call| ReleaseReplica(call) => ReplicaRelease(v1::ReplicaRelease));
 impl_call!(v1::SearchDevices, |call| SearchDevices(call) => SearchedDevices(v1::SearchedDevices));
 impl_call!(v1::Takeover, |call| Takeover(call) => Verdict(v1::Verdict));
-impl_call!(v1::TenantAudit, |call| TenantAudit(call) => Audit as json(Vec<Value>));
+impl_call!(v1::TenantAudit, |call| TenantAudit(call) => Audit as json(Vec<audit::Entry>));
 impl_call!(v1::TraceClients, |call| TraceClients(call) => ClientLines as json(Value));
 impl_call!(v1::Transfer, |call| Transfer(call) => Done(bool));
 
 /// Asks for at most so many of the last changes that a node has served over the HTTP API.
 #[derive(Debug, Clone)]
 pub struct AuditCall(pub u32);
-impl_call!(AuditCall, |call| Audit(call.0) => Audit as json(Vec<Value>));
+impl_call!(AuditCall, |call| Audit(call.0) => Audit as json(Vec<audit::Entry>));
 
 /// Has a node read all packets that the client with this id has sent to it.
 #[derive(Debug, Clone)]

@@ -17,7 +17,7 @@ use meridian_base::runtime::{self, Tasks};
 use meridian_cluster::copies::Copies;
 use meridian_cluster::duty::{self, Duty};
 use meridian_cluster::table::{Records, Table, TableRecord};
-use meridian_cluster::{ClusterOptions, IdentityFile, Member};
+use meridian_cluster::{ClusterOptions, IdentityFile, Member, stored_audit};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::broker::Broker;
 use meridian_core::geo::{DeviceRegions, InputPattern};
@@ -32,6 +32,9 @@ use meridian_shard::log;
 use tokio::sync::watch;
 
 use crate::tenant_bill::TenantBill;
+
+/// How long a node that stops waits for the cluster to store its last entries of the audit log.
+const LAST_AUDIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Options of a node; the configuration file documents them.
 pub struct NodeOptions {
@@ -191,6 +194,7 @@ impl Node {
             let now = runtime::now();
             now + deadline.saturating_duration_since(now) / 2
         };
+        stored_audit::store_last(&self.cluster, LAST_AUDIT_TIMEOUT).await;
         self.cluster.vitals.announce_stop();
         meridian_cluster::hand_over_leads(&self.cluster.placer, half_of_the_rest()).await;
         for session in self.broker.registry.all() {

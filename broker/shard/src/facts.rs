@@ -83,6 +83,8 @@ pub const CRITICAL_ALERT: &str = "critical-alert-";
 pub const CRITICAL_SEARCH: &str = "critical-search-";
 /// Prefix, by tenant: its severities of alerts, as JSON. The provider has the bare prefix.
 pub const SEVERITIES: &str = "severities-";
+/// Prefix, by tenant, `/`, list, `/` and time: entries of the audit log, as JSON.
+pub const AUDIT: &str = "audit-";
 /// Prefix, by day, `/` and node: the usage of all tenants, as rows of a name and numbers.
 pub const TENANT_USAGE: &str = "tenant-usage-";
 

@@ -88,7 +88,8 @@ pub(crate) async fn authorise(
         next.run(request).await
     };
     if let Some(recording) = recording {
-        recording.end(response.status(), response.extensions().get());
+        let object = response.extensions().get().cloned();
+        recording.end(response.status(), object).await;
     }
     response
 }
@@ -115,7 +116,7 @@ pub(crate) async fn change<T>(
             .as_ref()
             .err()
             .map_or(StatusCode::OK, HttpProblem::status);
-        recording.end(status, None);
+        recording.end(status, None).await;
     }
     changed
 }

@@ -1,14 +1,21 @@
 //! Records a change in the audit log when its result is known.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::StatusCode;
-use meridian_base::audit::{AuditLog, Entry, Outcome};
-use meridian_base::clock::wall_ms;
+use meridian_auth::Scope;
+use meridian_base::audit::{AuditList, AuditLog, Entry, Outcome, PUBLISH};
 use meridian_node::node::Node;
 
 use crate::access::caller::Caller;
 use crate::access::client::ApiPeer;
+
+/// How long the answer to a change waits until its entry is stored. A cluster without a majority
+/// stores the entry later, and must answer the calls that repair it.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The beginnings of the actions that each operator of the provider may make and see.
+const OF_CLUSTER: [&str; 6] = ["node.", "cluster.", "region.", "shard.", "sink.", "files."];
 
 /// A response may have this extension: the object of the change, if the path does not name it.
 #[derive(Debug, Clone)]
@@ -32,23 +39,19 @@ impl Recording {
         Recording {
             log: Arc::clone(&node.cluster.audit),
             entry: Some(Entry {
-                ts: wall_ms(),
-                node: node.id,
                 user: caller.user.clone(),
                 tenant: caller
                     .scope()
                     .tenant()
                     .map(|tenant| tenant.name.to_string()),
-                address: client.address.to_string(),
-                action,
-                object,
-                result: Outcome::Unknown,
+                regions: reach(caller.scope(), action),
+                ..Entry::new(node.id, client.address.to_string(), action, object)
             }),
         }
     }
 
     /// Records the change. `object`: the object, if the response has it.
-    pub(crate) fn end(mut self, status: StatusCode, object: Option<&AuditedObject>) {
+    pub(crate) async fn end(mut self, status: StatusCode, object: Option<AuditedObject>) {
         let Some(mut entry) = self.entry.take() else {
             return;
         };
@@ -60,10 +63,31 @@ impl Recording {
             Outcome::Failed
         };
         if let Some(AuditedObject(object)) = object {
-            entry.object.clone_from(object);
+            // The object of these actions is a topic.
+            if [PUBLISH, "device.command"].contains(&&*entry.action) {
+                entry.regions = object
+                    .split('/')
+                    .nth(1)
+                    .map(|region| vec![region.to_owned()]);
+            }
+            entry.object = object;
         }
-        self.log.record(entry);
+        match (entry.list(), entry.result) {
+            (AuditList::Changes, Outcome::Done) => {
+                self.log.record_and_wait(entry, STORE_TIMEOUT).await
+            }
+            _ => self.log.record(entry),
+        }
     }
+}
+
+/// The regions that an action of a caller can concern; `None` for all.
+fn reach(scope: &Scope, action: &str) -> Option<Vec<String>> {
+    if scope.tenant().is_none() && OF_CLUSTER.iter().any(|one| action.starts_with(one)) {
+        return Some(Vec::new());
+    }
+    let names = scope.regions().names().filter(|names| !names.is_empty())?;
+    (!scope.has_all_regions()).then(|| names.iter().cloned().collect())
 }
 
 impl Drop for Recording {

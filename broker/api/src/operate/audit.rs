@@ -6,13 +6,13 @@ use axum::Json;
 use axum::extract::State;
 use meridian_auth::Scope;
 use meridian_base::audit::Entry;
+use meridian_cluster::stored_audit;
 use meridian_core::call::AuditCall;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::TenantAudit;
 use serde::Serialize;
-use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use crate::ApiState;
@@ -27,9 +27,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct AuditAnswer {
-    // The entries stay as the nodes have sent them.
-    #[schema(value_type = Vec<Entry>)]
-    data: Vec<Value>,
+    data: Vec<Entry>,
     meta: AuditMeta,
 }
 
@@ -38,16 +36,16 @@ struct AuditMeta {
     /// Always null: the list has one page.
     #[schema(required)]
     cursor: Option<String>,
-    /// Nodes that did not answer.
+    /// Nodes that did not answer. Their newest entries can be missing.
     #[schema(value_type = Vec<u64>)]
     missing: Vec<NodeId>,
 }
 
 /// The last changes that were made through this API, on all nodes, newest first.
 ///
-/// Each node keeps the last 500 changes of each kind in memory, until it stops. The log has them
-/// all, with the target `audit`. A tenant gets the changes of its own users, of which each node
-/// keeps 200, and as many messages.
+/// The cluster keeps 10,000 changes of the provider and 1,000 of each tenant. Refused calls and
+/// published messages do not count among these. A tenant gets the changes of its own users, and a
+/// caller with regions those that concern no other region.
 #[utoipa::path(
     get, path = "/api/v1/audit", operation_id = "listChanges",
     params(
@@ -72,42 +70,39 @@ pub(crate) async fn list(
 
 /// Collects the changes that `scope` covers from all nodes.
 async fn newest_changes(node: &Node, scope: &Scope, since_ms: i64, limit: usize) -> AuditAnswer {
-    let (audit, peers) = (&node.cluster.audit, &node.broker.dispatch.peers);
+    let peers = &node.broker.dispatch.peers;
+    let tenant = scope.tenant().map(|tenant| &*tenant.name);
     let asked_limit = u32::try_from(limit).unwrap_or(u32::MAX);
-    let (own, answers) = match scope.tenant() {
+    // The other nodes have entries that wait to be stored, and those of release 0.3 store none.
+    let answers = match tenant {
         Some(tenant) => {
             let call = TenantAudit {
-                tenant: tenant.name.to_string(),
+                tenant: tenant.to_owned(),
                 limit: asked_limit,
             };
-            (
-                audit.newest_of(&tenant.name, limit),
-                peers.call_all(call, ANSWER_TIMEOUT).await,
-            )
+            peers.call_all(call, ANSWER_TIMEOUT).await
         }
-        None => (
-            audit.newest(limit),
-            peers.call_all(AuditCall(asked_limit), ANSWER_TIMEOUT).await,
-        ),
+        None => peers.call_all(AuditCall(asked_limit), ANSWER_TIMEOUT).await,
     };
-    let mut changes: Vec<Value> = own.iter().map(|entry| json!(entry)).collect();
+    let has_all_regions = scope.has_all_regions();
+    let is_wanted = |entry: &Entry| {
+        let are_covered = |regions: &[String]| regions.iter().all(|one| scope.has_region(one));
+        entry.ts >= since_ms
+            && (has_all_regions || entry.regions.as_deref().is_some_and(are_covered))
+    };
+    let mut entries = stored_audit::newest(&node.cluster, tenant, &is_wanted, limit);
     let mut missing = Vec::new();
     for (other, answer) in answers {
         match answer {
-            Ok(theirs) => changes.extend(theirs),
+            Ok(theirs) => entries.extend(theirs.into_iter().filter(is_wanted)),
             Err(_) => missing.push(other),
         }
     }
-    let time_ms = |change: &Value| change["ts"].as_i64();
-    changes.retain(|change| time_ms(change) >= Some(since_ms));
-    changes.sort_by_key(|change| std::cmp::Reverse(time_ms(change)));
-    changes.truncate(limit);
-    let meta = AuditMeta {
-        cursor: None,
-        missing,
-    };
     AuditAnswer {
-        data: changes,
-        meta,
+        data: stored_audit::newest_among(entries.iter().collect(), limit),
+        meta: AuditMeta {
+            cursor: None,
+            missing,
+        },
     }
 }

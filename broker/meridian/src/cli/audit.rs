@@ -64,7 +64,7 @@ pub(super) fn run(args: &AuditArgs) -> CommandResult {
         };
         print_table(headings, audit.data.iter().map(row));
         for node in audit.meta.missing {
-            print_stderr!("meridian: node {node} did not answer; its changes are missing");
+            print_stderr!("meridian: node {node} did not answer; its last entries may be missing");
         }
     })
 }

@@ -27,6 +27,9 @@ pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
     meridian_backup::answer_other_nodes(node);
     let sinks = Arc::new(Sinks::start(config, node));
     meridian_queries::answer_other_nodes(node);
+    node.spawn(meridian_cluster::stored_audit::run(Arc::clone(
+        &node.cluster,
+    )));
     commands::start(node);
     critical_alerts::start(node);
     rehash::start(node);

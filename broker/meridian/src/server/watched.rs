@@ -8,7 +8,6 @@ use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::ListenerTls;
 use meridian_auth::{KeyRefresh, TokenValidator, Users};
 use meridian_base::audit::{Entry, Outcome};
-use meridian_base::clock::wall_ms;
 use meridian_base::reload::{self, LastText};
 use meridian_config::{Config, ConfigFile, FromFile, TokenKeys, environment};
 use meridian_gateways::ingest::Dtls;
@@ -123,14 +122,8 @@ pub(super) fn refresh_token_keys(config: &Config, node: &Arc<Node>) {
 /// Records a change of the users file, which `meridian user` makes, in the audit log.
 fn record(node: &Node, action: &'static str, object: String) {
     node.cluster.audit.record(Entry {
-        ts: wall_ms(),
-        node: node.id,
-        user: None,
-        tenant: None,
-        address: "file".to_owned(),
-        action,
-        object,
         result: Outcome::Done,
+        ..Entry::new(node.id, "file".to_owned(), action, object)
     });
 }
 
