@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::broker::{Broker, count_refused};
@@ -19,6 +20,8 @@ use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
+use meridian_node::node::Node;
+use meridian_queries::device_states::DeviceStates;
 use meridian_queries::topics;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -73,9 +76,46 @@ pub(super) async fn publish(
     if !topics::is_covered(&api.node, caller.scope(), &message.topic) {
         return Err(HttpProblem::forbidden("the topic is not in one of your regions").at("/topic"));
     }
+    require_own_devices(&api.node, caller.scope(), &message).await?;
     let object = AuditedObject(message.topic.as_str().to_owned());
     let published = publish_for(&api.node.broker, &caller, message).await;
     published.map(|()| (Extension(object), StatusCode::NO_CONTENT))
+}
+
+/// Refuses positions for devices of regions outside `scope`. Such a position would move its device,
+/// with its description, to the caller.
+async fn require_own_devices(
+    node: &Node,
+    scope: &Scope,
+    message: &RoutedMessage,
+) -> Result<(), HttpProblem> {
+    if scope.has_all_regions() {
+        return Ok(());
+    }
+    let tracking = &node.broker.tracking;
+    let of_feed = tracking.reports(message);
+    let messages = of_feed.iter().chain([message]);
+    let devices = Vec::from_iter(messages.filter_map(|one| tracking.geo.input(&one.topic)));
+    let key_of = |(region, device): &(&str, &str)| tracking.device_key(region, device).into_owned();
+    let keys = Vec::from_iter(devices.iter().map(key_of));
+    let states = DeviceStates::read(node, scope, &keys).await?;
+    for ((region, device), key) in devices.into_iter().zip(&keys) {
+        // Until its first position, a device is in the region of its description.
+        let vehicle = node
+            .vehicles()
+            .of(region, device)
+            .filter(|_| states.view(key).is_none());
+        let described = vehicle
+            .as_ref()
+            .and_then(|vehicle| vehicle.region.as_deref());
+        let is_outside = |region: &str| !scope.has_region(region);
+        if is_outside(region) || states.is_hidden(key) || described.is_some_and(is_outside) {
+            let detail =
+                format!("device {device} is not in one of your regions: ask an admin to move it");
+            return Err(HttpProblem::forbidden(detail).at("/topic"));
+        }
+    }
+    Ok(())
 }
 
 /// Publishes a message. That of a tenant counts for its limits and its bill, as those of its

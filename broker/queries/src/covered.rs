@@ -1,9 +1,95 @@
-//! Decides which events a scope covers, for past events and for new ones.
+//! Decides which events a scope covers, and which parts of them, for past events and for new ones.
+//!
+//! The first alerts of a device in a new region can name a place and a fence of its former region.
 
-use meridian_auth::Scope;
+use std::borrow::Cow;
+
+use meridian_auth::{Scope, VisibleRegions};
+use meridian_node::node::Node;
+use meridian_proto::v1::Alert;
 use meridian_shard::log::event::Body;
 
-pub(crate) fn covers_event(scope: &Scope, event: &Body) -> bool {
+/// An event as `scope` sees it, if at all.
+pub(crate) fn shown_event<'a>(
+    node: &Node,
+    scope: &Scope,
+    event: &'a Body,
+) -> Option<Cow<'a, Body>> {
+    if !covers_event(scope, event) {
+        return None;
+    }
+    let shown = |alert: Alert| shown_alert(node, scope, alert);
+    match event {
+        Body::Alert(alert) if !scope.has_all_regions() => {
+            Some(Cow::Owned(Body::Alert(shown(alert.clone())?)))
+        }
+        Body::Correction(whole) if !scope.has_all_regions() => {
+            let mut part = whole.clone();
+            part.alert = part.alert.and_then(shown);
+            part.before = part.before.and_then(shown);
+            part.corrects.take_if(|_| part.before.is_none());
+            (part.alert.is_some() || part.before.is_some())
+                .then_some(Cow::Owned(Body::Correction(part)))
+        }
+        _ => Some(Cow::Borrowed(event)),
+    }
+}
+
+/// An alert as `scope` sees it, if at all. It locks the state of the meta group.
+pub fn shown_alert(node: &Node, scope: &Scope, mut alert: Alert) -> Option<Alert> {
+    let is_hidden = !scope.has_region(&alert.region)
+        || !scope.has_all_regions() && FenceAudience::of(node, &alert).excludes(scope.regions());
+    hide_previous(scope, &mut alert);
+    (!is_hidden).then_some(alert)
+}
+
+/// Removes the place in the former region. An alert does not name that region, so only a scope with
+/// all regions keeps the place.
+pub(crate) fn hide_previous(scope: &Scope, alert: &mut Alert) {
+    if alert.previous_in_other_region && !scope.has_all_regions() {
+        alert.previous = None;
+    }
+}
+
+/// The readers that may know of the fence of an alert.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum FenceAudience {
+    /// Each reader of the alert's region.
+    #[default]
+    All,
+    /// The fence is one of a former region of the device. A reader needs one of these regions.
+    Regions(Vec<String>),
+}
+
+impl FenceAudience {
+    /// It locks the state of the meta group.
+    pub fn of(node: &Node, alert: &Alert) -> Self {
+        // A change of the fences can take a fence out of the region of the device.
+        let named = alert.fence.as_ref();
+        let Some(named) = named.filter(|_| !alert.reason().starts_with("fence_")) else {
+            return Self::All;
+        };
+        match node.cluster.meta.lock().fences().get(&named.id) {
+            Some((_, fence)) if fence.applies_in(&alert.region) => Self::All,
+            Some((_, fence)) if alert.previous_in_other_region || fence.rev() == named.rev => {
+                Self::Regions(fence.regions().iter().map(ToString::to_string).collect())
+            }
+            None if alert.previous_in_other_region => Self::Regions(Vec::new()),
+            _ => Self::All,
+        }
+    }
+
+    pub fn excludes(&self, reader: &VisibleRegions) -> bool {
+        match self {
+            Self::All => false,
+            Self::Regions(names) => {
+                reader.names().is_some() && !names.iter().any(|name| reader.has(name))
+            }
+        }
+    }
+}
+
+fn covers_event(scope: &Scope, event: &Body) -> bool {
     let region = match event {
         Body::Position(position) => &position.region,
         Body::Alert(alert) => &alert.region,
@@ -17,7 +103,6 @@ pub(crate) fn covers_event(scope: &Scope, event: &Body) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use meridian_auth::VisibleRegions;
     use meridian_proto::v1;
 
     use super::*;

@@ -22,7 +22,7 @@ pub async fn last_fixes(
     key: &str,
 ) -> Result<Option<Vec<Value>>, QueryFailure> {
     let has_state = view(node, scope, key).await?.is_some();
-    // The region of a device without an accepted fix is not known.
+    // The device may be in a region that the scope does not cover.
     if !has_state && scope.regions().names().is_some() {
         return Ok(None);
     }
@@ -33,6 +33,10 @@ pub async fn last_fixes(
         // An unreachable node contributes nothing.
         fixes.extend(theirs.unwrap_or_default());
     }
+    fixes.retain(|fix| match fix["region"].as_str() {
+        Some(region) => scope.has_region(region),
+        None => scope.has_all_regions(),
+    });
     fixes.sort_by_key(|fix| fix["heard"].as_i64());
     fixes.drain(..fixes.len().saturating_sub(EXPLAINED_MAX));
     Ok((has_state || !fixes.is_empty()).then_some(fixes))

@@ -12,7 +12,7 @@
 #![allow(missing_docs)]
 
 pub mod changed_devices;
-mod covered;
+pub mod covered;
 pub mod device_in_region;
 pub mod device_keys;
 pub mod device_list;

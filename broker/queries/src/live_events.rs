@@ -18,7 +18,7 @@ use meridian_shard::Offset;
 use meridian_shard::log::event::Body;
 use tokio::sync::watch;
 
-use crate::covered::covers_event;
+use crate::covered::shown_event;
 use crate::history::HistoryQueryError;
 use crate::history::event_log::ShardEventLog;
 use crate::history::events::from_disk;
@@ -163,8 +163,8 @@ impl EventCursor {
             let (mut results, mut has_read) = (Vec::new(), false);
             for log in &mut self.logs {
                 let visit = |event: &Body| {
-                    if covers_event(&self.scope, event) {
-                        results.extend(pick(event));
+                    if let Some(event) = shown_event(&self.node, &self.scope, event) {
+                        results.extend(pick(&event));
                     }
                 };
                 has_read |= log.read(&self.node, visit).await?;

@@ -37,7 +37,7 @@ pub fn is_covered(node: &Node, scope: &Scope, topic: &TopicName) -> bool {
         return is_in_regions;
     };
     tenants::has_topic(&node.broker.tracking, tenant, topic)
-        && (is_in_regions || tenant.regions.iter().all(|one| scope.has_region(one)))
+        && (is_in_regions || scope.has_all_regions())
 }
 
 /// One page of the retained messages that match `filter`, without payloads, by the levels of their

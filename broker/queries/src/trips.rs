@@ -16,6 +16,7 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::covered::hide_previous;
 use crate::history::{HistoryQueryError, events, stored};
 
 /// The alert about a stop may have a later time than the departure after it, if the clock has
@@ -36,6 +37,18 @@ enum TripStep {
     Stopped {
         at: Moment,
     },
+}
+
+/// The regions whose trips a request wants.
+struct TripRegions {
+    scope: Scope,
+    only: Option<String>,
+}
+
+impl TripRegions {
+    fn has(&self, region: &str) -> bool {
+        self.scope.has_region(region) && self.only.as_deref().is_none_or(|only| only == region)
+    }
 }
 
 /// The way from one report to the next one.
@@ -82,13 +95,14 @@ pub async fn by_name(
 ) -> Result<Option<Vec<Trip>>, HistoryQueryError> {
     let keys = stored::keys_of(node, scope, &device, region.as_deref()).await?;
     let (scope, until_ms) = (scope.clone(), *times.end());
-    let is_wanted = move |its: &str| {
-        scope.has_region(its) && region.as_deref().is_none_or(|region| region == its)
+    let regions = TripRegions {
+        scope,
+        only: region,
     };
     let mut found = if stored::is_ready(node).await? {
-        stored_trips(node, keys, times, is_wanted).await?
+        stored_trips(node, keys, times, regions).await?
     } else {
-        let pick = move |event: &log::Event| step(event, &device, &is_wanted);
+        let pick = move |event: &log::Event| step(event, &device, &regions);
         let Some(steps) = events::all(node, *times.start(), pick).await? else {
             return Ok(None);
         };
@@ -107,19 +121,18 @@ pub async fn by_key(
     times: RangeInclusive<i64>,
 ) -> Result<Vec<Trip>, HistoryQueryError> {
     let scope = scope.clone();
-    stored_trips(node, vec![key], times, move |its| scope.has_region(its)).await
+    stored_trips(node, vec![key], times, TripRegions { scope, only: None }).await
 }
 
-/// `is_wanted` selects the regions.
 async fn stored_trips(
     node: &Node,
     keys: Vec<String>,
     times: RangeInclusive<i64>,
-    is_wanted: impl Fn(&str) -> bool + Send + 'static,
+    regions: TripRegions,
 ) -> Result<Vec<Trip>, HistoryQueryError> {
     let read = move |history: &HistoryReader<'_>| {
         let of_device = |key: &String| {
-            let steps = stored_steps(&history.of_device(key), times.clone(), &is_wanted);
+            let steps = stored_steps(&history.of_device(key), times.clone(), &regions);
             trips(steps.into_iter(), Some(0.0))
         };
         keys.iter().flat_map(of_device).collect()
@@ -131,12 +144,12 @@ async fn stored_trips(
 fn stored_steps(
     past: &TrackReader<'_>,
     times: RangeInclusive<i64>,
-    is_wanted: &dyn Fn(&str) -> bool,
+    regions: &TripRegions,
 ) -> Vec<TripStep> {
     let (since_ms, until_ms) = times.into_inner();
     // The later days of a device that has gone silent have nothing about its trips.
     let known_ms = past.last_ms().map_or(i64::MAX, |last_ms| last_ms + DAY_MS);
-    let alerts = alert_steps(past, since_ms..=known_ms, until_ms, is_wanted);
+    let alerts = alert_steps(past, since_ms..=known_ms, until_ms, regions);
     // The last trip goes on until its stop.
     let end_of = |(ts, step): &(i64, TripStep)| match step {
         TripStep::Stopped { .. } if *ts > until_ms => Some(*ts),
@@ -146,7 +159,7 @@ fn stored_steps(
     let end_ms = alerts.iter().find_map(end_of).unwrap_or(known_ms);
     let (mut steps, mut odometer_mm) = (Vec::new(), 0);
     past.reported_hours(since_ms..=end_ms, false, &mut |points| {
-        for point in points.iter().filter(|point| is_wanted(&point.region)) {
+        for point in points.iter().filter(|point| regions.has(&point.region)) {
             let Some(way_mm) = point.way_mm.filter(|_| point.fix.ts_ms >= since_ms) else {
                 continue;
             };
@@ -181,11 +194,12 @@ fn alert_steps(
     past: &TrackReader<'_>,
     times: RangeInclusive<i64>,
     until_ms: i64,
-    is_wanted: &dyn Fn(&str) -> bool,
+    regions: &TripRegions,
 ) -> Vec<(i64, TripStep)> {
     let (mut steps, mut last_ms) = (Vec::new(), i64::MAX);
-    past.visit_alerts(times, &mut |alert| {
-        let step = alert_step(&alert).filter(|_| is_wanted(&alert.region));
+    past.visit_alerts(times, &mut |mut alert| {
+        hide_previous(&regions.scope, &mut alert);
+        let step = alert_step(&alert).filter(|_| regions.has(&alert.region));
         if matches!(step, Some((_, TripStep::Moving { from })) if from.ts > until_ms) {
             last_ms = last_ms.min(alert.ts_ms + STOP_REPORTED_MS_MAX);
         }
@@ -195,13 +209,9 @@ fn alert_steps(
     steps
 }
 
-fn step(
-    event: &log::Event,
-    device: &str,
-    is_wanted: &dyn Fn(&str) -> bool,
-) -> Option<(i64, TripStep)> {
+fn step(event: &log::Event, device: &str, regions: &TripRegions) -> Option<(i64, TripStep)> {
     let concerns =
-        |its_device: &str, its_region: &str| its_device == device && is_wanted(its_region);
+        |its_device: &str, its_region: &str| its_device == device && regions.has(its_region);
     match event.body.as_ref()? {
         log::event::Body::Position(report)
             if !report.late && concerns(&report.device, &report.region) =>

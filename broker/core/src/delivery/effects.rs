@@ -142,7 +142,7 @@ impl ShardEffects {
         let received_ms = self.dispatch.clocks.message_ms();
         let outcome = FixOutcome::Result(result);
         let history = &self.dispatch.fix_history;
-        history.note(device, Some(spot), outcome, received_ms);
+        history.note((device, region), Some(spot), outcome, received_ms);
         if let FixResult::Rejected(reason) = result {
             let detail = history.last_detail(device);
             let (device, reason) = (device_name(device), reason.to_string());

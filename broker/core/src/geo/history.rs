@@ -56,6 +56,9 @@ pub struct Spot {
 pub struct ExplainedFix {
     /// Time at which the broker received the fix, epoch milliseconds.
     heard: i64,
+    /// The region to which the device has sent the fix. A node of release 0.3 leaves it out.
+    #[schema(required = false)]
+    region: String,
     /// Time of the measurement.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -101,8 +104,27 @@ struct DeviceHistory {
     /// The state before the first of `entries`.
     known: PreviousFixes,
     entries: VecDeque<HistoryEntry>,
+    /// The regions of `entries` in their order, each with its number of entries.
+    regions: Vec<(Box<str>, usize)>,
     /// Keeps the device among many others while a job waits for it, epoch milliseconds.
     watched_until_ms: i64,
+}
+
+impl DeviceHistory {
+    fn add(&mut self, region: &str, entry: HistoryEntry) {
+        if self.entries.len() == FIXES_MAX
+            && let Some(oldest) = self.entries.pop_front()
+        {
+            self.known.pass(&oldest);
+            self.regions[0].1 -= 1;
+            self.regions.retain(|(_, count)| *count > 0);
+        }
+        self.entries.push_back(entry);
+        match self.regions.last_mut() {
+            Some((last, count)) if **last == *region => *count += 1,
+            _ => self.regions.push((region.into(), 1)),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -151,7 +173,13 @@ impl FixHistory {
     }
 
     /// Records the result of a fix; `device` is the key of the device.
-    pub fn note(&self, device: &str, spot: Option<Spot>, outcome: FixOutcome, received_ms: i64) {
+    pub fn note(
+        &self,
+        (device, region): (&str, &str),
+        spot: Option<Spot>,
+        outcome: FixOutcome,
+        received_ms: i64,
+    ) {
         let mut devices = self.part(device).lock();
         let entry = HistoryEntry {
             received_ms,
@@ -159,12 +187,7 @@ impl FixHistory {
             outcome,
         };
         if let Some(known) = devices.by_key.get_mut(device) {
-            if known.entries.len() == FIXES_MAX
-                && let Some(oldest) = known.entries.pop_front()
-            {
-                known.known.pass(&oldest);
-            }
-            known.entries.push_back(entry);
+            known.add(region, entry);
             return;
         }
         if devices.by_key.len() == PART_DEVICES_MAX {
@@ -174,6 +197,7 @@ impl FixHistory {
         devices.by_time.push(noted);
         let known = DeviceHistory {
             entries: VecDeque::from([entry]),
+            regions: vec![(region.into(), 1)],
             ..Default::default()
         };
         devices.by_key.insert(device.to_owned(), known);
@@ -208,12 +232,14 @@ impl FixHistory {
         };
         let settings = *self.settings.read();
         let mut known = device.known;
-        let explain = |entry| {
-            let explained = known.explain(entry, &settings);
+        let regions = device.regions.iter();
+        let regions = regions.flat_map(|(region, count)| std::iter::repeat_n(&**region, *count));
+        let explain = |(entry, region)| {
+            let explained = known.explain(entry, region, &settings);
             known.pass(entry);
             explained
         };
-        device.entries.iter().map(explain).collect()
+        device.entries.iter().zip(regions).map(explain).collect()
     }
 
     /// The values that decided about the last fix of a device, in words.
@@ -241,7 +267,7 @@ impl PreviousFixes {
         }
     }
 
-    fn explain(&self, entry: &HistoryEntry, settings: &log::Settings) -> Value {
+    fn explain(&self, entry: &HistoryEntry, region: &str, settings: &log::Settings) -> Value {
         let (result, reason) = match &entry.outcome {
             FixOutcome::Result(FixResult::Rejected(reason)) => {
                 ("rejected", Some(reason.to_string()))
@@ -253,6 +279,7 @@ impl PreviousFixes {
         };
         json!(ExplainedFix {
             heard: entry.received_ms,
+            region: region.to_owned(),
             ts: entry.spot.map(|spot| spot.ts_ms),
             lat: entry.spot.map(|spot| spot.at.lat_deg()),
             lon: entry.spot.map(|spot| spot.at.lon_deg()),
@@ -384,7 +411,7 @@ mod tests {
     fn note(history: &FixHistory, ts_ms: i64, lat: f64, result: FixResult) {
         let at = Coordinate::from_degrees(lat, 25.0).expect("a place");
         let outcome = FixOutcome::Result(result);
-        history.note("d", Some(Spot { ts_ms, at }), outcome, 0);
+        history.note(("d", "hel"), Some(Spot { ts_ms, at }), outcome, 0);
     }
 
     #[test]
@@ -464,7 +491,7 @@ mod tests {
         let history = FixHistory::default();
         let note = |device: usize, received_ms: i64| {
             history.note(
-                &device.to_string(),
+                (&device.to_string(), "hel"),
                 None,
                 FixOutcome::Corrected,
                 received_ms,

@@ -294,7 +294,7 @@ impl Tracking {
             None => FixOutcome::Unreadable(reason.into()),
         };
         let history = &self.dispatch.fix_history;
-        history.note(key, None, outcome, message.received_ms);
+        history.note((key, region), None, outcome, message.received_ms);
     }
 
     /// Counts and records the result of a fix that needs no log entry.
@@ -311,7 +311,12 @@ impl Tracking {
         };
         self.dispatch.counters.judged(result);
         let history = &self.dispatch.fix_history;
-        history.note(key, Some(Spot { ts_ms, at }), outcome, received_ms);
+        history.note(
+            (key, region),
+            Some(Spot { ts_ms, at }),
+            outcome,
+            received_ms,
+        );
         if let FixVerdict::Rejected(reason) = verdict {
             let detail = history.last_detail(key);
             let (device, reason) = (device_name(key), reason.to_string());

@@ -13,6 +13,7 @@ use meridian_cluster::table::TableError;
 use meridian_core::severity::AlertSeverity;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
+use meridian_queries::covered::shown_alert;
 
 use crate::acknowledgements::AcknowledgementIndex;
 use crate::critical_record::CriticalRecord;
@@ -33,7 +34,8 @@ pub fn open(node: &Node, scope: &Scope) -> Vec<Alert> {
     }
     records
         .iter()
-        .map(|one| node.vehicles().add_to(&one.alert))
+        .filter_map(|one| shown_alert(node, scope, one.alert.clone()))
+        .map(|alert| node.vehicles().add_to(&alert))
         .collect()
 }
 

@@ -279,7 +279,7 @@ impl IngestBackend {
         let outcome = FixOutcome::Unreadable(explained.as_deref().unwrap_or(reason).into());
         dispatch
             .fix_history
-            .note(&key, None, outcome, message.received_ms);
+            .note((&key, region), None, outcome, message.received_ms);
     }
 
     /// Publishes a message. Returns when it is replicated. These clients do not say whether they

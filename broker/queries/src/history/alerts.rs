@@ -10,6 +10,7 @@ use meridian_shard::{Offset, log};
 
 use super::event_log::ShardEventLog;
 use super::{HistoryQueryError, events, stored};
+use crate::covered::shown_alert;
 
 /// The shard and the offset in the id of an event.
 pub fn place_in_id(event_id: &str) -> Option<(&str, Offset)> {
@@ -39,7 +40,7 @@ pub async fn by_id(
         let read = events::from_disk(move || logged(&node, &shard, offset));
         found = read.await?.filter(has_id);
     }
-    Ok(found.filter(|alert| scope.has_region(&alert.region)))
+    Ok(found.and_then(|alert| shown_alert(node, scope, alert)))
 }
 
 fn logged(node: &Node, shard: &str, offset: Offset) -> io::Result<Option<v1::Alert>> {

@@ -1,5 +1,6 @@
 //! Chooses the source of a page by its cursor: the history, or the event logs.
 
+use std::borrow::Cow;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use super::event_log::ShardEventLog;
 use super::events::{from_disk, read_page};
 use super::stored::{self, StoredCursor};
 use super::{EventOrder, EventPage, HistoryQueryError, HistoryRequest, newest};
-use crate::covered::covers_event;
+use crate::covered::shown_event;
 
 /// One page of the results of `pick`, which returns each with the time of its event. It gets only
 /// the events that `scope` covers, and the others do not count against the limit.
@@ -22,10 +23,14 @@ pub async fn page<T: Send + 'static>(
     request: HistoryRequest,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<EventPage<T>, HistoryQueryError> {
-    let scope = scope.clone();
-    let pick = move |event: &log::Event| match &event.body {
-        Some(body) if covers_event(&scope, body) => pick(event),
-        _ => None,
+    let (own_node, scope) = (Arc::clone(node), scope.clone());
+    let pick = move |event: &log::Event| match shown_event(&own_node, &scope, event.body.as_ref()?)?
+    {
+        Cow::Borrowed(_) => pick(event),
+        Cow::Owned(part) => pick(&log::Event {
+            body: Some(part),
+            ..event.clone()
+        }),
     };
     let HistoryRequest { range, limit, .. } = request;
     let given = request.cursor.as_deref();

@@ -149,6 +149,9 @@ impl<'a> TrackReplay<'a> {
             doubted => *doubted = None,
         }
         point.way_mm = way::advance(&mut self.way, step);
+        if self.infers_unseen {
+            way::note_region(&mut self.way, &region);
+        }
         self.add_alerts(
             &region,
             seen.judged.as_ref().unwrap_or(&point.fix),

@@ -45,6 +45,7 @@ pub(crate) fn first(ts_ms: i64) -> log::Way {
 
 /// Adds a fix. If it is reported, returns the way since the last report, in millimetres.
 pub(crate) fn advance(way: &mut log::Way, step: WayStep) -> Option<i64> {
+    way.has_changed_region = false;
     let is_carried = step.travel == Travel::Carried;
     // The way of a report is either driven or carried.
     if std::mem::replace(&mut way.is_carried, is_carried) != is_carried {
@@ -62,6 +63,13 @@ pub(crate) fn advance(way: &mut log::Way, step: WayStep) -> Option<i64> {
         }
     }
     step.is_reported.then_some(way.reported_mm)
+}
+
+/// Notes the region of the fix that was added last. A suppressed fix never has a new region.
+pub(crate) fn note_region(way: &mut log::Way, region: &str) {
+    let checksum = crc32fast::hash(region.as_bytes());
+    let before = std::mem::replace(&mut way.region_checksum, checksum);
+    way.has_changed_region = before != 0 && before != checksum;
 }
 
 /// The driven part of the way between the last two reports.
@@ -93,6 +101,7 @@ fn departure_within(alert: &v1::Alert, way_ms: i64) -> i64 {
 /// Begins or ends the trip with an alert. The one that ends it gets its beginning and its length.
 /// `infers_unseen` is that of the shard's settings.
 pub(crate) fn follow(way: &mut log::Way, alert: &mut v1::Alert, infers_unseen: bool) {
+    alert.previous_in_other_region = way.has_changed_region && alert.previous.is_some();
     if alert.r#type == AlertKind::DeviceMoving.as_str() {
         way.trip_started_ms = Some(match infers_unseen {
             true => departure_ms(alert),

@@ -149,6 +149,7 @@ impl ShardState {
             self.fences.revision,
         );
         point.published = published;
+        let notes_region = self.settings.infers_unseen;
         let add = |writer: &mut TrackWriter<'_>| match observation.class {
             Class::Accepted => {
                 let assumed = writer.track.assumed.take();
@@ -171,6 +172,9 @@ impl ShardState {
                     writer.await_repair(fix.ts_ms);
                 }
                 writer.add_accepted(point, WayStep::of(observation));
+                if notes_region {
+                    way::note_region(writer.track.way.get_or_insert_default(), region);
+                }
             }
             Class::Late => writer.add_late(point, last_ms),
             Class::Rejected(RejectReason::Outlier) => writer.add(point),
