@@ -32,6 +32,8 @@ pub trait Question: Send + Sync + 'static {
     const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
     /// No further attempt begins after this time.
     const TIMEOUT: Duration = Duration::from_secs(3);
+    /// Whether a replica that is aside answers, too. `answer` must then check how new it is.
+    const INCLUDES_ASIDE: bool = false;
 
     type Query: Message + Default + Clone + 'static;
     type Answer: Message + Default + 'static;
@@ -56,6 +58,8 @@ pub struct Unanswered {
 
 /// A [`Question`] with its query and its answer as bytes.
 trait EncodedQuestion: Send + Sync {
+    fn includes_aside(&self) -> bool;
+
     fn answer_encoded<'a>(
         &'a self,
         shards: &'a Shards,
@@ -65,6 +69,10 @@ trait EncodedQuestion: Send + Sync {
 }
 
 impl<Q: Question> EncodedQuestion for Q {
+    fn includes_aside(&self) -> bool {
+        Q::INCLUDES_ASIDE
+    }
+
     fn answer_encoded<'a>(
         &'a self,
         shards: &'a Shards,
@@ -134,7 +142,9 @@ impl Shards {
         let shard = shard.ok_or("this node does not have the shard")?;
         let question = self.questions.0.read().get(&*ask.question).cloned();
         let question = question.ok_or("this node does not answer the question")?;
-        shard.may_answer(ask.respondent(), ask.at_least).await?;
+        if !question.includes_aside() {
+            shard.may_answer(ask.respondent(), ask.at_least).await?;
+        }
         question.answer_encoded(self, shard, ask.query).await
     }
 }
