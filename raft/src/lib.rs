@@ -36,6 +36,7 @@ pub use attachment::Attachment;
 pub use database::cluster_id::{ClusterId, NamedCluster};
 pub use database::directory_lock::wait_until_free;
 pub use database::flush_times::FlushTimes;
+pub use database::sections::Section;
 pub use database::space::{Measure, Space, SpaceLevel, Volume};
 pub use database::succession::{Lineage, Successor};
 pub use database::{OpenError, all_closed};

@@ -27,6 +27,11 @@ pub trait Writes {
     fn detach(&mut self, key: &[u8]) {
         self.delete(key);
     }
+    /// Notes the new version of the rows whose keys begin with `prefix`, after each change of
+    /// them. A store may copy and compare such a section apart from the other rows.
+    fn put_section(&mut self, _prefix: &[u8], _version: u64, _bytes: u64) {}
+    /// Notes that all rows of a section were deleted.
+    fn end_section(&mut self, _prefix: &[u8]) {}
 }
 
 /// Reads the state as it was last made durable.

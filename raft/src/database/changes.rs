@@ -4,7 +4,7 @@
 //! are compared later, for many batches at once and in another thread.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use crate::attachment::Attachment;
@@ -149,6 +149,19 @@ impl<'a> NetChanges<'a> {
             net.has_detached |= changes.has_detached;
         }
         net
+    }
+
+    /// The rows whose keys begin with `prefix`.
+    pub(crate) fn rows_with(
+        &self,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let rows = self
+            .rows
+            .range::<[u8], _>(from)
+            .map(|(key, value)| (*key, *value));
+        rows.take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     fn delete_range(&mut self, keys: Range<&'a [u8]>) {

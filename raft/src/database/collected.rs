@@ -14,11 +14,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rocksdb::{Snapshot, WriteBatch};
+use tokio::sync::watch;
 
 use super::changes::{BatchChanges, NetChanges};
 use super::event_blocks::{BLOCKS_VERSION, EventRows};
 use super::keys::prefix;
 use super::reclaim::{KeyRange, reclaim};
+use super::sections::StateAt;
 use super::{Database, Family};
 use crate::long_work::{in_place, long_work};
 
@@ -42,6 +44,8 @@ pub(crate) struct CollectedChanges {
 pub(crate) struct GroupChanges {
     /// The key prefix of the group.
     pub(crate) prefix: Vec<u8>,
+    /// Whether a snapshot is replacing the state.
+    pub(crate) is_replacing: watch::Sender<bool>,
     waiting: Mutex<Waiting>,
     /// Held during a write, so that changes reach RocksDB in their order. Locked before `waiting`.
     turn: Mutex<()>,
@@ -81,6 +85,7 @@ impl CollectedChanges {
         }
         let new = Arc::new(GroupChanges {
             prefix: prefix(group),
+            is_replacing: watch::Sender::new(false),
             waiting: Mutex::default(),
             turn: Mutex::default(),
         });
@@ -165,6 +170,40 @@ impl Database {
         Ok(self.db.snapshot())
     }
 
+    /// Calls `read` with the state of `group`, which has all changes that were collected before.
+    pub(crate) fn read_state<T>(
+        &self,
+        group: &GroupChanges,
+        read: impl FnOnce(&StateAt<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.write_collected(group)?;
+        let (store, moment, prefix) = (self, &self.db.snapshot(), &group.prefix[..]);
+        read(&StateAt {
+            store,
+            moment,
+            prefix,
+        })
+    }
+
+    /// Writes changes that come from no entry. Nothing else is written between the state that
+    /// `plan` gets and its changes.
+    pub(crate) fn change_state(
+        &self,
+        group: &GroupChanges,
+        plan: impl FnOnce(&StateAt<'_>) -> io::Result<BatchChanges>,
+    ) -> io::Result<()> {
+        self.write_collected(group)?;
+        let _turn = group.turn.lock();
+        let (store, moment, prefix) = (self, &self.db.snapshot(), &group.prefix[..]);
+        let changes = plan(&StateAt {
+            store,
+            moment,
+            prefix,
+        })?;
+        self.write_net(prefix, &NetChanges::of(&[changes]))
+            .map(drop)
+    }
+
     /// `is_needed` gets the first event that the unwritten changes touch.
     fn write_if(&self, group: &GroupChanges, is_needed: impl Fn(u64) -> bool) -> io::Result<()> {
         let bytes = {
@@ -235,6 +274,7 @@ impl Database {
                 None => batch.delete_cf(&state, &key),
             }
         }
+        self.extend_journals(prefix, net, &mut batch)?;
         if net.purged_below > 0 || !net.events.is_empty() {
             let events = EventRows {
                 store: self,

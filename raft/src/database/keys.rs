@@ -1,5 +1,7 @@
 //! The keys of a store. Each key of a group begins with the name of the group.
 
+use std::ops::Range;
+
 /// Precedes the keys of the state machine, so that they cannot collide with the group's own keys.
 pub(crate) const USER: u8 = b'u';
 pub(crate) const APPLIED: u8 = b'a';
@@ -7,6 +9,17 @@ pub(crate) const APPLIED: u8 = b'a';
 pub(crate) const ATTACHED: u8 = b'v';
 /// Sorts before [`USER`], so that a snapshot begins with it.
 pub(crate) const TERM_STARTS: u8 = b't';
+// The records about sections sort between `TERM_STARTS` and `USER`, in this order. The receiver of
+// a snapshot needs versions and gaps first, and the ranges of a journal before its rows.
+/// The number of comparisons since the state has had sections.
+pub(crate) const COMPARISONS: &[u8] = b"tc";
+/// Precede the prefix of a section.
+pub(crate) const GAP: &[u8] = b"tg";
+pub(crate) const SECTION: &[u8] = b"ts";
+/// Precedes both ends of a deleted range, and the length of the first one.
+pub(crate) const JOURNAL_RANGE: &[u8] = b"tx";
+/// Precedes a key of the state machine.
+pub(crate) const JOURNAL_ROW: &[u8] = b"ty";
 const INSTALLING: &[u8] = b"installing";
 /// Precedes the name of a group in a [`vacancy_key`].
 pub(crate) const VACANCY: &[u8] = b"\0vacancy";
@@ -70,4 +83,25 @@ pub(crate) fn numbered(prefix: &[u8], number: u64) -> Vec<u8> {
 /// replaced.
 pub(crate) fn installation_mark(group: &str) -> Vec<u8> {
     [&prefix(group), INSTALLING].concat()
+}
+
+/// The keys that begin with `prefix`, which begins with the letter of a kind.
+pub(crate) fn starting_with(prefix: &[u8]) -> Range<Vec<u8>> {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|last| *last == u8::MAX).is_some() {}
+    *end.last_mut().expect("keys begin with a letter") += 1;
+    prefix.to_vec()..end
+}
+
+/// The keys of a state that begin with none of `prefixes`, without the prefix of the group.
+pub(crate) fn all_except(mut prefixes: Vec<Vec<u8>>) -> Vec<Range<Vec<u8>>> {
+    prefixes.sort_unstable();
+    let (mut ranges, mut from) = (Vec::new(), vec![0]);
+    for prefix in prefixes {
+        let skipped = starting_with(&prefix);
+        ranges.push(std::mem::replace(&mut from, skipped.end)..skipped.start);
+    }
+    ranges.push(from..vec![u8::MAX]);
+    ranges.retain(|keys| !keys.is_empty());
+    ranges
 }

@@ -17,6 +17,7 @@ pub(crate) mod log_tables;
 mod lost_directory;
 mod open_count;
 pub(crate) mod reclaim;
+pub(crate) mod sections;
 pub(crate) mod space;
 pub(crate) mod succession;
 pub(crate) mod writer;

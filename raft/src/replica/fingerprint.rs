@@ -2,9 +2,10 @@
 //!
 //! `log entry ─► **fingerprint** ─► comparison in the broker`. A log entry marks the position, so
 //! that all replicas take the fingerprint of the same state. A thread reads a snapshot of the store
-//! while the group continues.
+//! while the group continues. Of the sections, it reads the last one and those whose turn it is.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
@@ -12,21 +13,24 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::database::Family;
-use crate::database::keys::user_prefix;
+use crate::database::keys::{COMPARISONS, USER, prefix};
+use crate::database::sections::{StateAt, user_key};
 use crate::replica::snapshot::read_rows;
-use crate::storage::Storage;
+use crate::storage::{StateWrites, Storage};
 
 /// Fingerprints that a replica keeps, newest last.
 const KEPT: usize = 8;
 /// Maximum of fingerprints of one group in progress at a time. Further ones are refused.
 const AT_A_TIME: usize = 2;
+/// Each section is read once in so many comparisons: once a week, at four comparisons a day.
+const TURNS: u64 = 28;
 
 /// Fingerprint of a replica's state at one log index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// SHA-256 over all keys, values and events in their order, in hexadecimal.
+    /// SHA-256 over the keys, values and events in their order, in hexadecimal.
     pub hash: String,
-    /// Number of keys in the state.
+    /// Number of keys of the state that were read.
     pub keys: u64,
     /// Number of events in the event log.
     pub events: u64,
@@ -108,26 +112,64 @@ impl Fingerprints {
     }
 }
 
-fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> std::io::Result<Fingerprint> {
-    let inner = &storage.inner;
+/// Counts a comparison in the state, so that all replicas agree on the sections whose turn it is.
+/// Without sections nothing is written, since nodes of release 0.3 would not count.
+pub(crate) fn count_comparison(
+    storage: &Storage,
+    group: &str,
+    writes: &mut StateWrites,
+) -> io::Result<()> {
+    let store = &storage.inner;
+    store.read_state(&store.collected.of(group), |state| {
+        if !state.sections()?.is_empty() {
+            writes.put_comparisons(state.record::<u64>(COMPARISONS, &[])?.unwrap_or(0) + 1);
+        }
+        Ok(())
+    })
+}
+
+/// The beginnings of the keys that this comparison leaves out.
+fn skipped_sections(state: &StateAt<'_>) -> io::Result<Vec<Vec<u8>>> {
+    let turn = state.record::<u64>(COMPARISONS, &[])?.unwrap_or(0) % TURNS;
+    let mut skipped = Vec::new();
+    for (age, section) in state.sections()?.iter().rev().enumerate() {
+        // The prefix as a number, so that neighbouring sections have different turns.
+        let bytes = section.prefix.iter();
+        let own_turn = bytes.fold(0, |rest, byte| (rest * 256 + u64::from(*byte)) % TURNS);
+        if age > 0 && own_turn != turn {
+            skipped.push(user_key(&section.prefix));
+        } else if !section.is_whole {
+            return Err(io::Error::other("the replica still copies its history"));
+        }
+    }
+    Ok(skipped)
+}
+
+fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> io::Result<Fingerprint> {
+    let (store, prefix) = (&*storage.inner, &prefix(group)[..]);
     storage.write_collected(group)?;
-    let snapshot = inner.db.snapshot();
+    let moment = &store.db.snapshot();
     fixed();
     let mut hash = Sha256::new();
     let (mut keys, mut events) = (0, 0);
-    let user = user_prefix(group);
-    read_rows(storage, &snapshot, group, &mut |column, key, value| {
+    let skipped = skipped_sections(&StateAt {
+        store,
+        moment,
+        prefix,
+    })?;
+    let mut add = |column, key: &[u8], value: &[u8]| {
         match column {
             Family::Events => events += 1,
-            _ if key.starts_with(&user) => keys += 1,
+            _ if key.starts_with(&[USER]) => keys += 1,
             _ => return Ok(true),
         }
-        for part in [key, value] {
-            hash.update(part.len().to_be_bytes());
+        hash.update((prefix.len() + key.len()).to_be_bytes());
+        for part in [prefix, key, &value.len().to_be_bytes(), value] {
             hash.update(part);
         }
         Ok(true)
-    })?;
+    };
+    read_rows(storage, moment, group, skipped, &mut add)?;
     let hash = hash.finalize();
     Ok(Fingerprint {
         hash: hash.iter().map(|byte| format!("{byte:02x}")).collect(),

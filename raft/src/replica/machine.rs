@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::codec::{self, ApplyReply, Id, ProposedPayload, Types};
 use crate::long_work::long_work;
-use crate::replica::fingerprint::Fingerprints;
+use crate::replica::fingerprint::{Fingerprints, count_comparison};
 use crate::replica::log_store::{LogStore, payload_bytes};
 use crate::replica::snapshot::{self, SnapshotData};
 use crate::replica::term_starts::TermStarts;
@@ -122,7 +122,7 @@ impl Machine {
                     Some((payload, Some(attachment.bytes.clone())))
                 }
                 EntryPayload::Normal(ProposedPayload::Fingerprint) => {
-                    // A fingerprint entry is the last one of its batch.
+                    // A fingerprint entry is alone in its batch.
                     fingerprint = Some(id.index());
                     None
                 }
@@ -144,6 +144,9 @@ impl Machine {
         let mut writes = StateWrites::with_capacity(bytes + WRITES_PER_BATCH);
         if has_new_leader {
             writes.put_term_starts(&self.term_starts.lock().to_bytes());
+        }
+        if fingerprint.is_some() {
+            count_comparison(&self.storage, &self.group, &mut writes)?;
         }
         let replies = if commands.is_empty() {
             Vec::new()
@@ -201,6 +204,9 @@ impl RaftStateMachine<Types> for Machine {
                 entry.0.payload,
                 EntryPayload::Normal(ProposedPayload::Fingerprint)
             );
+            if is_cut && !batch.is_empty() {
+                self.apply_batch(std::mem::take(&mut batch))?;
+            }
             batch.push(entry);
             if is_cut || batch.len() == BATCH_MAX {
                 self.apply_batch(std::mem::take(&mut batch))?;

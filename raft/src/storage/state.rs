@@ -5,14 +5,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_proto::raft::v1;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
+use tokio::sync::watch;
 
 use super::Storage;
 use crate::attachment::Attachment;
 use crate::database::changes::BatchChanges;
 use crate::database::collected::GroupChanges;
 use crate::database::event_blocks::EventRows;
-use crate::database::keys::{APPLIED, ATTACHED, TERM_STARTS, USER};
+use crate::database::keys::{APPLIED, ATTACHED, COMPARISONS, GAP, SECTION, TERM_STARTS, USER};
 use crate::database::space::SpaceLevel;
 use crate::database::{Database, Family};
 use crate::storage::stand_in::{StateStandIn, WritesStandIn};
@@ -106,6 +108,28 @@ impl StateWrites {
         match &mut self.0 {
             WritesTo::Engine(changes) => changes.purge_events_below(offset),
             WritesTo::StandIn(writes) => writes.purge_events_below(offset),
+        }
+    }
+
+    /// Makes the keys that begin with `prefix` a [`crate::Section`] with this version. Each batch
+    /// that changes its rows must call this with a version that other rows never have. Sections do
+    /// not overlap, and no deleted range crosses their borders. All members must read version 7.
+    pub fn put_section(&mut self, prefix: &[u8], version: u64, bytes: u64) {
+        if let WritesTo::Engine(changes) = &mut self.0 {
+            changes.put_record(SECTION, prefix, &v1::SectionRecord { version, bytes });
+        }
+    }
+
+    /// Ends a section, all rows of which this batch has deleted.
+    pub fn end_section(&mut self, prefix: &[u8]) {
+        if let WritesTo::Engine(changes) = &mut self.0 {
+            changes.end_section(prefix);
+        }
+    }
+
+    pub(crate) fn put_comparisons(&mut self, count: u64) {
+        if let WritesTo::Engine(changes) = &mut self.0 {
+            changes.put_record(COMPARISONS, &[], &count);
         }
     }
 
@@ -230,6 +254,31 @@ impl StateReader {
                 scanned.unwrap_or_else(|error| panic!("{error}"));
             }
             ReadsFrom::StandIn(state) => state.scan(prefix, visit),
+        }
+    }
+
+    /// The prefixes of the sections that this replica has yet to copy, in order. Reads of their
+    /// rows are incomplete. Only a snapshot adds to them: see [`StateReader::watch_replacement`].
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    #[must_use]
+    pub fn lacking_sections(&self) -> Vec<Vec<u8>> {
+        let ReadsFrom::Engine(EngineReader { inner, group }) = &self.0 else {
+            return Vec::new();
+        };
+        let gaps = inner.read_state(group, |state| state.records::<v1::SectionGap>(GAP));
+        let gaps = gaps.unwrap_or_else(|error| panic!("{error}"));
+        gaps.into_keys().collect()
+    }
+
+    /// Watches whether a snapshot is replacing the state. `None` for a stand-in, which does that
+    /// in one step.
+    #[must_use]
+    pub fn watch_replacement(&self) -> Option<watch::Receiver<bool>> {
+        match &self.0 {
+            ReadsFrom::Engine(engine) => Some(engine.group.is_replacing.subscribe()),
+            ReadsFrom::StandIn(_) => None,
         }
     }
 

@@ -68,8 +68,26 @@ impl HistoryKeeper {
         &self,
         read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
     ) -> Result<T, HistoryError> {
+        self.read_without(&[], read).await
+    }
+
+    /// Like [`HistoryKeeper::read`], without the shards `left_out`.
+    ///
+    /// # Errors
+    /// [`HistoryError`].
+    pub async fn read_without<T: Send + 'static>(
+        &self,
+        left_out: &[ShardIndex],
+        read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
+    ) -> Result<T, HistoryError> {
         let question = AskRows(Arc::clone(&self.archive));
-        reading::read_all(&self.shards, (&question, ReadPurpose::Query), read).await
+        reading::read_all(
+            &self.shards,
+            left_out,
+            (&question, ReadPurpose::Query),
+            read,
+        )
+        .await
     }
 
     /// Works for shard `index` while this node leads it, until `stop` is set.
@@ -136,7 +154,7 @@ impl HistoryKeeper {
         };
         let question = AskRows(Arc::clone(&self.archive));
         let asking = (&question, ReadPurpose::Calculation);
-        let read = reading::read_all(&self.shards, asking, with_own);
+        let read = reading::read_all(&self.shards, &[], asking, with_own);
         read.await.ok().flatten()
     }
 }

@@ -70,12 +70,16 @@ impl HistoryParts {
 /// Calls `read` with the history of all shards. Another node is asked only for rows that it reads.
 pub(super) async fn read_all<T: Send + 'static>(
     shards: &Arc<Shards>,
+    left_out: &[ShardIndex],
     (question, purpose): (&AskRows, ReadPurpose),
     read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
 ) -> Result<T, HistoryError> {
     let begun = runtime::now();
     let (mut places, mut replicas, mut remote) = (Vec::new(), Vec::new(), Vec::new());
-    for shard in shards.iter() {
+    for shard in shards
+        .iter()
+        .filter(|shard| !left_out.contains(&shard.index))
+    {
         let replica = shard.watch_replica();
         if shard.has_replica() {
             stored(shard, begun).await.ok_or(HistoryError::Replacing)?;

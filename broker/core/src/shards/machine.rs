@@ -75,6 +75,11 @@ impl ShardMachine {
         }
     }
 
+    /// The id of this node.
+    pub(crate) fn node(&self) -> NodeId {
+        self.run.node
+    }
+
     /// The last entry that the machine has begun to apply. The status of the group shows an entry
     /// only a moment after the state does.
     pub(super) fn applying_index(&self) -> u64 {
@@ -328,6 +333,12 @@ impl Writes for Store<'_> {
     }
     fn detach(&mut self, key: &[u8]) {
         self.0.detach(key);
+    }
+    fn put_section(&mut self, prefix: &[u8], version: u64, bytes: u64) {
+        self.0.put_section(prefix, version, bytes);
+    }
+    fn end_section(&mut self, prefix: &[u8]) {
+        self.0.end_section(prefix);
     }
 }
 

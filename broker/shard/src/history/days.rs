@@ -1,4 +1,4 @@
-//! The days of a shard's history: their sizes, and their deletion.
+//! The days of a shard's history: their sizes and versions, and their deletion.
 //!
 //! `rows ─► **days** ─► store`. Each row of the history is written here, so that its day is known.
 
@@ -51,16 +51,37 @@ impl HistoryDays {
     pub(crate) fn save(&mut self, writes: &mut dyn Writes) {
         for day in std::mem::take(&mut self.changed) {
             let key = [HISTORY_DAY, &day.to_be_bytes()].concat();
-            match self.days.get(&day) {
-                Some(record) => writes.put(&key, &record.encode_to_vec()),
-                None => writes.delete(&key),
+            let Some(record) = self.days.get_mut(&day) else {
+                writes.delete(&key);
+                continue;
+            };
+            if let Some(version) = &mut record.version {
+                *version = next_version(*version, self.now_ms, record.bytes);
+                writes.put_section(&keys::of_day(day), *version, record.bytes);
             }
+            writes.put(&key, &record.encode_to_vec());
+        }
+    }
+
+    /// Whether the days have no versions yet, and the leader should ask for them.
+    #[must_use]
+    pub fn lack_versions(&self) -> bool {
+        let first = self.days.values().next();
+        first.is_some_and(|record| record.version.is_none())
+    }
+
+    pub(crate) fn begin_versions(&mut self) {
+        if self.lack_versions() {
+            self.changed.extend(self.days.keys());
+            (self.days.values_mut()).for_each(|record| record.version = Some(0));
         }
     }
 
     fn day(&mut self, day: i64) -> &mut log::HistoryDay {
         self.changed.insert(day);
+        let has_versions = !self.days.is_empty() && !self.lack_versions();
         self.days.entry(day).or_insert_with(|| log::HistoryDay {
+            version: has_versions.then_some(0),
             first_written_ms: self.now_ms,
             ..Default::default()
         })
@@ -117,12 +138,16 @@ impl HistoryDays {
 
     /// Deletes a day. Returns its end, if it had rows.
     pub(crate) fn delete(&mut self, day: i64, writes: &mut dyn Writes) -> Option<i64> {
-        if let Some(archive) = self.days.remove(&day)?.archive {
+        let record = self.days.remove(&day)?;
+        if let Some(archive) = record.archive {
             self.discard(archive.folder, writes);
         }
         self.changed.insert(day);
         let from = keys::of_day(day);
         writes.delete_range(&from, &keys::behind(&from));
+        if record.version.is_some() {
+            writes.end_section(&from);
+        }
         Some((day + 1) * DAY_MS)
     }
 
@@ -163,6 +188,16 @@ impl HistoryDays {
         }
         (change != log::ChangeHistory::default()).then_some(change)
     }
+}
+
+/// The version of a day after a change. A counter would repeat its values for other rows after a
+/// restore, and in a day that was deleted and has begun again.
+fn next_version(version: u64, now_ms: i64, bytes: u64) -> u64 {
+    let mix = |hash: u64, part: u64| {
+        let product = (hash ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        product ^ (product >> 32)
+    };
+    mix(mix(version, now_ms.unsigned_abs()), bytes)
 }
 
 /// A row that replaces none.

@@ -61,6 +61,13 @@ pub(super) fn of_day(day: i64) -> Vec<u8> {
     [HISTORY, &(day as u16).to_be_bytes()].concat()
 }
 
+/// The day whose keys begin with the prefix of a section of the store.
+#[must_use]
+pub fn day_of_section(prefix: &[u8]) -> Option<i64> {
+    let day = prefix.strip_prefix(HISTORY)?.try_into().ok()?;
+    Some(u16::from_be_bytes(day).into())
+}
+
 /// The beginning of all keys of one kind.
 pub(super) fn of_kind(day: i64, kind: u8) -> Vec<u8> {
     let mut key = of_day(day);

@@ -31,7 +31,7 @@ pub use days::HistoryDays;
 pub use driven::Driven;
 pub use figures::closable_ms;
 pub use import::EventImport;
-pub use keys::{DAY_MS, EventPlace, HOUR_MS};
+pub use keys::{DAY_MS, EventPlace, HOUR_MS, day_of_section};
 pub(crate) use periods::{device_row, fence_row};
 pub use point::{PointRole, PublishedPoint, TrackPoint};
 pub use reader::{AlertsOf, HistoryReader, ShardRows, TrackReader, overlaps};

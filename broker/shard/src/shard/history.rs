@@ -218,6 +218,9 @@ impl ShardState {
         history.archive_changes += u64::from(
             change.archived.is_some() || change.begin_upload.is_some() || !change.swept.is_empty(),
         );
+        if change.begins_versions {
+            self.days.begin_versions();
+        }
         self.days.change(&change.rows, writes);
         for day in change.delete_days {
             let end_ms = self.days.delete(day, writes);

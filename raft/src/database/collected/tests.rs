@@ -108,10 +108,10 @@ impl Model {
         let mut read = Vec::new();
         let moment = storage.inner.moment().expect("written");
         let mut visit = |_, key: &[u8], value: &[u8]| {
-            read.push((key.to_vec(), value.to_vec()));
+            read.push(([&prefix("g"), key].concat(), value.to_vec()));
             Ok(true)
         };
-        assert!(read_rows(storage, &moment, "g", &mut visit).expect("readable"));
+        assert!(read_rows(storage, &moment, "g", Vec::new(), &mut visit).expect("readable"));
         let mut expected = vec![(applied_key("g"), b"applied".to_vec())];
         for (key, value) in &self.rows {
             expected.push(([&user_prefix("g"), &key[..]].concat(), value.clone()));

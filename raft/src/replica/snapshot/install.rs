@@ -13,11 +13,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_proto::raft::v1;
 use prost::Message as _;
-use rocksdb::{Snapshot, WriteBatch, WriteOptions};
+use rocksdb::{Snapshot, WriteBatch};
 
 use super::Received;
 use super::file::{self, SnapshotReader, incoming_folder};
+use super::kept_sections::SnapshotSections;
 use crate::attachment::Attachment;
+use crate::database::changes::BatchChanges;
 use crate::database::keys::{ATTACHED, applied_key, installation_mark, prefix, prefix_end};
 use crate::database::writer::ColumnChange;
 use crate::database::{Family, STATE_COLUMNS};
@@ -129,41 +131,20 @@ fn replace(storage: &Storage, group: &str, path: &Path) -> io::Result<v1::Applie
 
 /// Replaces the state of `group` by that in a file, and flushes it. A crash may leave a part of it.
 pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1::Applied> {
-    // Otherwise the last changes would be written over the new state.
-    storage.write_collected(group)?;
-    let inner = &storage.inner;
-    let mut unlogged = WriteOptions::default();
-    unlogged.disable_wal(true);
-    let own = prefix(group);
+    let (inner, changes) = (&storage.inner, storage.inner.collected.of(group));
+    let sections = SnapshotSections::read(path)?;
+    changes.is_replacing.send_replace(true);
+    inner.change_state(&changes, |own| sections.clear(own))?;
     let mut batch = WriteBatch::default();
-    for column in STATE_COLUMNS {
-        batch.delete_range_cf(&inner.column(column), &own, &prefix_end(group));
-    }
+    batch.delete_range_cf(
+        &inner.column(Family::Events),
+        prefix(group),
+        prefix_end(group),
+    );
     inner
-        .db
-        .write_opt(batch, &unlogged)
+        .write_state(batch, &[], false)
         .map_err(io::Error::other)?;
-    let (mut reader, applied) = SnapshotReader::open(path)?;
-    let mut unflushed = 0;
-    while let Some(rows) = reader.next()? {
-        let (mut batch, mut held) = (WriteBatch::default(), Vec::new());
-        for mut row in rows.rows {
-            unflushed += row.key.len() + row.value.len();
-            let column = STATE_COLUMNS[row.column as usize];
-            let key = [&own[..], &row.key].concat();
-            if column == Family::State && row.key.first() == Some(&ATTACHED) {
-                held.push((key.clone(), Arc::new(take_attachment(&mut row.value)?)));
-            }
-            batch.put_cf(&inner.column(column), key, &row.value);
-        }
-        inner
-            .write_state(batch, &held, false)
-            .map_err(io::Error::other)?;
-        if unflushed > UNFLUSHED_MAX {
-            storage.flush_states()?;
-            unflushed = 0;
-        }
-    }
+    let applied = write_rows(storage, group, path, &sections)?;
     let mut batch = WriteBatch::default();
     batch.put_cf(
         &inner.column(Family::State),
@@ -175,6 +156,49 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
         .write_state(batch, &[], true)
         .map_err(io::Error::other)?;
     storage.flush_states()?;
+    changes.is_replacing.send_replace(false);
+    Ok(applied)
+}
+
+/// Adds the rows of a section in a file of its own to a state that was loaded without them.
+pub(crate) fn add_rows(storage: &Storage, group: &str, path: &Path) -> io::Result<()> {
+    write_rows(storage, group, path, &SnapshotSections::default()).map(drop)
+}
+
+/// Writes the rows of a file. Returns its header.
+fn write_rows(
+    storage: &Storage,
+    group: &str,
+    path: &Path,
+    sections: &SnapshotSections,
+) -> io::Result<v1::Applied> {
+    let (inner, own) = (&storage.inner, prefix(group));
+    let (mut reader, applied) = SnapshotReader::open(path)?;
+    let mut unflushed = 0;
+    while let Some(rows) = reader.next()? {
+        let (mut batch, mut held) = (WriteBatch::default(), Vec::new());
+        let mut journal = BatchChanges::default();
+        for mut row in rows.rows {
+            unflushed += row.key.len() + row.value.len();
+            let column = STATE_COLUMNS[row.column as usize];
+            if column == Family::State && sections.take(&row, &mut journal)? {
+                continue;
+            }
+            let key = [&own[..], &row.key].concat();
+            if column == Family::State && row.key.first() == Some(&ATTACHED) {
+                held.push((key.clone(), Arc::new(take_attachment(&mut row.value)?)));
+            }
+            batch.put_cf(&inner.column(column), key, &row.value);
+        }
+        inner
+            .write_state(batch, &held, false)
+            .map_err(io::Error::other)?;
+        inner.change_state(&inner.collected.of(group), |_| Ok(journal))?;
+        if unflushed > UNFLUSHED_MAX {
+            storage.flush_states()?;
+            unflushed = 0;
+        }
+    }
     Ok(applied)
 }
 

@@ -1,4 +1,5 @@
-//! Transfer of a group's whole state to another node.
+//! Transfer of a group's state to another node. Its sections follow later, except for a small last
+//! one.
 //!
 //! `store at one moment ─► **rows in chunks** ─► transport ─► **file** ─► checked, synced ─►
 //! **installed**`. Only a few chunks are in memory at a time, also for a large state. A follower
@@ -7,6 +8,7 @@
 
 mod file;
 mod install;
+mod kept_sections;
 mod send;
 mod targets;
 
@@ -14,8 +16,12 @@ use std::path::PathBuf;
 
 pub use file::ExportCheck;
 pub(crate) use file::{Encoder, IncomingSnapshot, verify};
-pub(crate) use install::{finish_interrupted, install, is_installing, load, remove_files};
-pub(crate) use send::{Piece, produce, read_applied, read_chunks, read_rows};
+pub(crate) use install::{
+    add_rows, finish_interrupted, install, is_installing, load, remove_files,
+};
+pub(crate) use send::{
+    Piece, StatePart, produce, read_applied, read_chunks, read_part, read_rows, read_sections,
+};
 pub(crate) use targets::SnapshotTargets;
 
 /// A chunk is closed at this size at the latest. A single row may make it larger.
