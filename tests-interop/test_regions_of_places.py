@@ -51,7 +51,7 @@ def test_the_exit_from_a_hidden_fence_is_not_found_by_its_id(company):
 def test_nobody_takes_a_device_by_publishing_for_it(company):
     admin, desk, prefix = company
     admin.report(f"{prefix}oulu", "bus", 60)
-    admin.done("PUT", f"vehicles/unheard?region={prefix}oulu", {"region": f"{prefix}oulu"})
+    admin.done("PUT", f"vehicles/unheard?region={prefix}oulu", {"name": "New bus"})
     for device, status in [("bus", 403), ("unheard", 403), ("new", 204)]:
         message = {"topic": f"gps/{prefix}hel/{device}/position", "qos": 1, "payload": position()}
         assert desk.call("POST", "publish", message).status == status, device
