@@ -2,7 +2,7 @@
 //!
 //! | text | hash |
 //! | --- | --- |
-//! | `$argon2id$…` | ours, in the PHC string format |
+//! | `$argon2id$…` | ours and that of mosquitto 2.1, in the PHC string format |
 //! | `$6$SALT$DIGEST` | mosquitto and VerneMQ: SHA-512 of the password and the salt |
 //! | `$7$ROUNDS$SALT$DIGEST` | mosquitto: PBKDF2 with SHA-512 |
 //! | `$2a$…`, `$2b$…`, `$2y$…` | bcrypt |
@@ -14,12 +14,12 @@
 
 use std::hint::black_box;
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
-use argon2::password_hash::phc::PasswordHash;
-use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
-use argon2::{Argon2, Params};
+use argon2::password_hash::PasswordHasher as _;
+use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use md5::{Digest as _, Md5};
 use ring::{digest, pbkdf2};
 use subtle::ConstantTimeEq as _;
@@ -29,6 +29,7 @@ const OURS: &str = "$argon2id$";
 const HASH_BYTES_MAX: usize = 512;
 /// With a shorter digest, a wrong password could match by chance.
 const DIGEST_BYTES_MIN: usize = 16;
+const ARGON2_DIGEST_BYTES: RangeInclusive<usize> = 10..=64;
 /// The limits of cost keep one verification below about a second.
 const ARGON2_MEMORY_KIB_MAX: u32 = 64 * 1024;
 const ARGON2_PASSES_MAX: u32 = 10;
@@ -76,8 +77,8 @@ pub fn hash(password: &[u8]) -> Result<String, String> {
 #[must_use]
 pub fn is_foreign(hash: &str) -> bool {
     let cost = |params: Params| u64::from(params.m_cost()) * u64::from(params.t_cost());
-    let params = || Params::try_from(&PasswordHash::new(hash).ok()?).ok();
-    !hash.starts_with(OURS) || params().is_some_and(|params| cost(params) < cost(Params::DEFAULT))
+    let is_cheaper = |parsed: Argon2Hash| cost(parsed.params) < cost(Params::DEFAULT);
+    !hash.starts_with(OURS) || Argon2Hash::parse(hash).is_some_and(is_cheaper)
 }
 
 /// Checks that `hash` has a known format, and that its cost is within the limits.
@@ -88,9 +89,8 @@ pub fn check_hash(hash: &str) -> Result<(), String> {
     if !hash.starts_with(OURS) {
         return ForeignHash::parse(hash).map(|_| ());
     }
-    let parsed = PasswordHash::new(hash).map_err(|_| DAMAGED)?;
-    let params = Params::try_from(&parsed).map_err(|_| DAMAGED)?;
-    if parsed.salt.is_none() || params.output_len().unwrap_or(0) < DIGEST_BYTES_MIN {
+    let Argon2Hash { params, digest, .. } = Argon2Hash::parse(hash).ok_or(DAMAGED)?;
+    if digest.len() < DIGEST_BYTES_MIN {
         return Err(DAMAGED.to_owned());
     }
     if params.m_cost() > ARGON2_MEMORY_KIB_MAX
@@ -113,8 +113,7 @@ pub fn check_hash(hash: &str) -> Result<(), String> {
 pub fn verify(hash: &str, password: &[u8]) -> bool {
     let matches = if hash.starts_with(OURS) {
         // Without the limits of `check_hash`: a users file may have hashes of any cost.
-        let hash = PasswordHash::new(hash).ok();
-        hash.is_some_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
+        Argon2Hash::parse(hash).is_some_and(|hash| hash.matches(password))
     } else {
         ForeignHash::parse(hash).is_ok_and(|hash| hash.matches(password))
     };
@@ -125,6 +124,45 @@ pub fn verify(hash: &str, password: &[u8]) -> bool {
         black_box((spent.is_ok(), output));
     }
     is_right
+}
+
+/// A hash of argon2id. The library parses salts of up to 48 bytes, and mosquitto writes 64.
+struct Argon2Hash {
+    version: Version,
+    params: Params,
+    salt: Vec<u8>,
+    digest: Vec<u8>,
+}
+
+impl Argon2Hash {
+    fn parse(hash: &str) -> Option<Self> {
+        let parts: Vec<&str> = hash.strip_prefix(OURS)?.splitn(5, '$').collect();
+        let (version, params, salt, digest) = match parts[..] {
+            ["v=19", params, salt, digest] | [params, salt, digest] => {
+                (Version::V0x13, params, salt, digest)
+            }
+            ["v=16", params, salt, digest] => (Version::V0x10, params, salt, digest),
+            _ => return None,
+        };
+        let parsed = Argon2Hash {
+            version,
+            params: params.parse().ok()?,
+            salt: STANDARD_NO_PAD.decode(salt).ok()?,
+            digest: STANDARD_NO_PAD.decode(digest).ok()?,
+        };
+        let has_valid_sizes = hash.len() <= HASH_BYTES_MAX
+            && parsed.salt.len() >= argon2::MIN_SALT_LEN
+            && ARGON2_DIGEST_BYTES.contains(&parsed.digest.len());
+        has_valid_sizes.then_some(parsed)
+    }
+
+    /// Compares in constant time.
+    fn matches(self, password: &[u8]) -> bool {
+        let mut digest = vec![0; self.digest.len()];
+        let argon2 = Argon2::new(Algorithm::Argon2id, self.version, self.params);
+        let hashed = argon2.hash_password_into(password, &self.salt, &mut digest);
+        hashed.is_ok() && bool::from(digest.as_slice().ct_eq(&self.digest))
+    }
 }
 
 /// A hash of another product, within the limits of cost.
