@@ -27,6 +27,7 @@ mod replay;
 mod replay_retry;
 mod secret;
 mod sink;
+mod staggered;
 mod status;
 mod stream;
 mod template;
@@ -37,6 +38,7 @@ pub use any::AnySink;
 pub use cursor_store::CursorStore;
 pub use dead_letters::DeadLetters;
 pub use filter::Filter;
+pub use kafka::tokens::{AccessTokens, ClientCredentials, TokenSource};
 pub use meridian_events::TopicSelector;
 pub use meridian_http_client as http;
 pub use pipeline::Pipeline;
@@ -49,5 +51,6 @@ pub use sink::{
     Confirmed, Content, Cursors, DestinationScope, Event, EventRecord, EventSource, Growth,
     ReadError, Record, Sink, SinkError,
 };
+pub use staggered::first_success;
 pub use status::{Lag, SinkState, SinkStatus};
 pub use stream::{TlsFiles, resolve};

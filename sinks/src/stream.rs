@@ -21,6 +21,7 @@ use ureq::http::Uri;
 
 use crate::http::{is_loopback_name, refuse_metadata_address};
 use crate::sink::SinkError;
+use crate::staggered::first_success;
 
 /// A connection that can be read and written.
 pub(crate) trait RemoteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -160,8 +161,11 @@ impl RemoteServer {
                 address.ip()
             )));
         }
-        let tcp = TcpStream::connect(&*found).await;
-        let tcp = tcp.map_err(|error| self.failed(&error))?;
+        let tcp = first_success(Vec::from_iter(found.into_iter().map(TcpStream::connect))).await;
+        let tcp = tcp.map_err(|errors| match errors.last() {
+            Some(error) => self.failed(error),
+            None => SinkError::Retry(format!("{self}: the name has no address")),
+        })?;
         tcp.set_nodelay(true).map_err(|error| self.failed(&error))?;
         let Some(tls) = tls else {
             return Ok(Box::new(tcp));

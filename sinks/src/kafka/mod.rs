@@ -16,7 +16,7 @@ mod options;
 mod refusal;
 mod routes;
 mod sink;
-mod tokens;
+pub(crate) mod tokens;
 mod topics;
 mod trial;
 

@@ -23,7 +23,7 @@ const LIMITS: HttpClientLimits = HttpClientLimits {
 /// Assumed life of a token if the endpoint does not return it.
 const LIFETIME_S: i64 = 300;
 
-/// The token endpoint of an identity provider, and this sink's credentials there.
+/// The token endpoint of an identity provider, and this client's credentials there.
 #[derive(Debug, Clone)]
 pub struct ClientCredentials {
     /// `scope` of the request. Default none.
@@ -68,6 +68,14 @@ impl ClientCredentials {
             client_id: client_id.to_owned(),
             client_secret,
         })
+    }
+
+    /// Reads the certificate authorities.
+    ///
+    /// # Errors
+    /// A message that names the PEM file and its fault.
+    pub fn check_ca(&self) -> Result<(), String> {
+        self.target.check_ca()
     }
 
     /// Adds a SASL extension, which the brokers get with each token (RFC 7628 §3.1).

@@ -1,4 +1,4 @@
-//! Access tokens for the SASL mechanism `OAUTHBEARER`.
+//! Access tokens for the SASL mechanism `OAUTHBEARER`. The sender of mail uses them for `XOAUTH2`.
 //!
 //! `token endpoint or AWS keys ─► **tokens** ─► clients of librdkafka`. All clients of a sink share
 //! one token. A thread renews it after half of its life, so that no client waits for the token
@@ -63,8 +63,8 @@ impl Token {
     }
 }
 
-/// The current access token of a sink.
-pub(super) struct AccessTokens {
+/// The current access token from one source.
+pub struct AccessTokens {
     source: TokenSource,
     state: Mutex<TokenState>,
 }
@@ -77,7 +77,9 @@ struct TokenState {
 }
 
 impl AccessTokens {
-    pub(super) fn new(source: TokenSource) -> Arc<Self> {
+    /// Fetches no token yet.
+    #[must_use]
+    pub fn new(source: TokenSource) -> Arc<Self> {
         Arc::new(AccessTokens {
             source,
             state: Mutex::default(),
@@ -106,6 +108,16 @@ impl AccessTokens {
         renewed
     }
 
+    /// Returns a valid token, which is fetched first if necessary.
+    ///
+    /// # Errors
+    /// If the source gives none.
+    pub async fn valid(self: &Arc<Self>) -> Result<String, SinkError> {
+        self.prepare().await?;
+        let value = self.state().token.as_ref().map(|token| token.value.clone());
+        value.ok_or_else(|| SinkError::Retry("the server has just refused the token".to_owned()))
+    }
+
     /// Returns the token for a client, and begins to renew it if it is due.
     fn current(self: &Arc<Self>) -> Result<OAuthToken, Box<dyn Error>> {
         let now_ms = now_ms();
@@ -128,8 +140,8 @@ impl AccessTokens {
         })
     }
 
-    /// Forgets the token, because the brokers have refused it.
-    pub(super) fn discard(&self) {
+    /// Forgets the token, because the server has refused it.
+    pub fn discard(&self) {
         self.state().token = None;
     }
 
@@ -144,7 +156,7 @@ impl AccessTokens {
             }
             Err(error) => {
                 drop(state);
-                tracing::warn!(%error, "Could not get an access token for Kafka");
+                tracing::warn!(%error, "Could not get an access token");
                 Err(error)
             }
         }
