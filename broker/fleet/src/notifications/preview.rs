@@ -8,6 +8,7 @@ use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime::wall_ms;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
+use meridian_queries::covered::FenceAudience;
 use meridian_queries::device_list::DeviceSelection;
 use meridian_queries::history::{
     self, EventOrder, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange,
@@ -21,7 +22,7 @@ use super::operations::wanted_rule;
 use super::rule::AlertRule;
 use super::vehicles::{KnownVehicle, known_vehicle};
 use crate::places::PlaceFences;
-use crate::saved::SavedSettingsError;
+use crate::saved::{SavedKind as _, SavedSettingsError};
 use crate::vehicles::VehicleError;
 use crate::vehicles::read::{self, KeyedVehicle, VehicleSearch};
 
@@ -94,11 +95,14 @@ pub async fn preview_rule(
         };
         let (rule, fleet) = (Arc::clone(&rule), node.vehicles().clone());
         let places = PlaceFences::read(node);
+        let (reader, regions) = (Arc::clone(node), rule.visible_regions());
         let judge = move |event: &log::Event| {
             let log::event::Body::Alert(alert) = event.body.as_ref()? else {
                 return None;
             };
-            let is_selected = !places.is_visit(alert) && rule.selects(&fleet.add_to(alert));
+            let is_selected = !places.is_visit(alert)
+                && rule.selects(&fleet.add_to(alert))
+                && !FenceAudience::of(&reader, alert).excludes(&regions);
             Some((alert.ts_ms, (alert.ts_ms, is_selected)))
         };
         let page = history::page(node, scope, request, judge).await?;

@@ -10,6 +10,7 @@ use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
+use meridian_queries::covered::FenceAudience;
 use meridian_sinks::{
     Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
@@ -20,7 +21,7 @@ use super::sending::POLL_INTERVAL;
 use super::summary::AlertSummary;
 use crate::alert_log::{self, critical_place, is_critical};
 use crate::places::PlaceFences;
-use crate::saved::{self, SavedSettings};
+use crate::saved::{self, SavedKind as _, SavedSettings};
 
 /// Shortest time between two batches of this node in the meta group, unless they are urgent.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,9 +81,11 @@ impl NotificationSink {
         let for_rules_of_only = |alert: Option<&Alert>, other: Option<&Alert>| {
             let alert = alert.filter(|alert| !places.is_visit(alert))?;
             let other = other.filter(|other| is_critical(other) == is_critical(alert));
+            let audience = FenceAudience::of(&self.node, alert);
             let selects = |rule: &&Arc<SavedSettings<AlertRule>>| {
                 raised_ms >= rule.created_ms - CLOCKS_DIFFER_MS_MAX
                     && rule.settings.selects(alert)
+                    && !audience.excludes(&rule.settings.visible_regions())
                     && !other.is_some_and(|other| rule.settings.selects(other))
             };
             let ids = Vec::from_iter(rules.iter().filter(selects).map(|rule| rule.id.clone()));
