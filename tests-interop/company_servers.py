@@ -110,6 +110,7 @@ include /etc/ldap/schema/cosine.schema
 modulepath /usr/lib/ldap
 moduleload back_mdb
 moduleload memberof
+moduleload ppolicy
 TLSCertificateFile {folder}/server.pem
 TLSCertificateKeyFile {folder}/server.key
 # A bind with a name and without a password succeeds, as in Active Directory.
@@ -121,6 +122,7 @@ rootpw root
 directory {folder}
 dbnosync
 overlay memberof
+overlay ppolicy
 access to attrs=userPassword by anonymous auth
 access to * by dn.exact="{person("service")}" read by anonymous auth
 """)

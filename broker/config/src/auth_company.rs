@@ -1,12 +1,14 @@
 //! `[auth.oidc]` and `[auth.ldap]`: people sign in to the HTTP API with their company's accounts.
 
+mod distinguished_name;
 mod ldap;
 mod oidc;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use ldap::{GroupSource, LdapConfig};
+pub use distinguished_name::comparable_dn;
+pub use ldap::{GroupSource, LdapConfig, LdapServer};
 use meridian_auth::{GroupGrants, Role};
 use meridian_base::secret::Secret;
 use meridian_settings::{Key, SettingsReader, keys, region_mistake};
@@ -118,6 +120,16 @@ fn read_grants(
         grants.regions.insert(spelling(&group), regions);
     }
     grants
+}
+
+/// A key with one text or a list of texts. Operators see a single one as text.
+fn one_or_more<'a>(values: &str, default: &'a [&str]) -> Key<'a, Vec<String>> {
+    Key::list(&format!("{values}, or one"), default).then(|reader, key, texts| {
+        if let [only] = &texts[..] {
+            reader.show(key, only.as_str());
+        }
+        texts
+    })
 }
 
 fn required(

@@ -37,7 +37,9 @@ use std::sync::Arc;
 
 pub use addresses::{AddressesConfig, Geocoder};
 pub use auth::AuthConfig;
-pub use auth_company::{CompanyConfig, GroupSource, LdapConfig, OidcConfig};
+pub use auth_company::{
+    CompanyConfig, GroupSource, LdapConfig, LdapServer, OidcConfig, comparable_dn,
+};
 pub use auth_tokens::TokenKeys;
 pub use backup::read_backup_path;
 pub use bridges::BridgeConfig;

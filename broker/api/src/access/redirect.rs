@@ -18,7 +18,7 @@ use crate::access::caller::{AuthenticatedUser, company_caller, company_problem};
 use crate::access::client::ApiPeer;
 use crate::access::sessions::{Holder, now_s};
 use crate::access::sign_in::{self, NewSession};
-use crate::company::oidc::{OidcSignIn, ReturnedCode, state_of};
+use crate::company::oidc::{OidcError, OidcSignIn, ReturnedCode, state_of};
 use crate::http::request;
 use crate::{Api, ApiState};
 
@@ -133,8 +133,11 @@ pub(crate) async fn finish(
         verifier: given.verifier,
         redirect_url: given.redirect_url,
     });
-    let refused = |error| company_problem(&api, &client, None, &error, REFUSED);
-    let (user, key) = proved.await.map_err(refused)?;
+    let (user, key) = proved.await.map_err(|error| match &error {
+        OidcError::NotProved(error) => company_problem(&api, &client, None, error, REFUSED),
+        OidcError::TooManyGroups { .. } => HttpProblem::forbidden(error.to_string()),
+        OidcError::NoGroups { .. } => HttpProblem::unavailable(error.to_string()),
+    })?;
     let name = user.name.clone();
     let caller = company_caller(user, "auth.oidc")?;
     let user = AuthenticatedUser {

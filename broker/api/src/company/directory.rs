@@ -1,10 +1,15 @@
 //! One connection to the LDAP server: finds a user with its groups, and tries its password.
 
+use std::net::SocketAddr;
+
+use ldap3::asn1::{PL, TagClass, parse_tag};
+use ldap3::controls::{Control, RawControl};
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry,
     SearchOptions, SearchResult, StdStream, ldap_escape,
 };
-use meridian_config::{GroupSource, LdapConfig};
+use meridian_config::{GroupSource, LdapConfig, LdapServer, comparable_dn};
+use meridian_sinks::first_success;
 use tokio::net::TcpStream;
 
 use super::{CompanyError, CompanyUser, is_name};
@@ -17,6 +22,20 @@ const SIZE_LIMIT_EXCEEDED: u32 = 4;
 /// Result codes with which servers refuse a password, or an account that is locked or disabled
 /// (RFC 4511 §A.2).
 const BIND_REFUSALS: [u32; 5] = [19, 48, 49, 50, 53];
+/// The control that asks for the state of a password (draft-behera-ldap-password-policy §6).
+const PASSWORD_POLICY: &str = "1.3.6.1.4.1.42.2.27.8.5.1";
+/// The tag of the error in its answer, and the error `changeAfterReset`.
+const POLICY_ERROR_TAG: u64 = 1;
+const CHANGE_AFTER_RESET: u8 = 2;
+
+/// The answer of the directory to a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PasswordVerdict {
+    Right,
+    Wrong,
+    /// An administrator has set it, and it is only good for choosing a new one.
+    Temporary,
+}
 
 /// The entry of a user.
 #[derive(Debug, Clone)]
@@ -35,6 +54,9 @@ pub(super) enum DirectoryError {
     Connection(#[from] std::io::Error),
     #[error(transparent)]
     Protocol(#[from] LdapError),
+    /// The failures of all servers, or of all addresses of one.
+    #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
+    Unreachable(Vec<DirectoryError>),
     #[error("it refuses bind_dn with its password")]
     ServiceAccount,
     #[error("{dn} has no attribute {attribute}: set name_attribute")]
@@ -64,27 +86,22 @@ impl<'a> DirectoryConnection<'a> {
     pub(super) async fn open(
         config: &'a LdapConfig,
     ) -> Result<(LdapConnAsync, Self), DirectoryError> {
-        let addresses = meridian_sinks::resolve(&config.host, config.port).await?;
-        let stream = TcpStream::connect(&addresses[..]).await;
-        let stream = stream.and_then(TcpStream::into_std)?;
-        let mut settings = LdapConnSettings::new().set_std_stream(StdStream::Tcp(stream));
-        if let Some(tls) = config.tls.clone() {
-            // `ldaps://` ignores StartTLS.
-            settings = settings.set_config(tls).set_starttls(true);
-        }
-        let opened = LdapConnAsync::with_settings(settings, &config.url).await;
-        let (driver, ldap) = opened?;
+        let attempts = Vec::from_iter(config.servers.iter().map(connect));
+        let (driver, ldap) = first_success(attempts)
+            .await
+            .map_err(DirectoryError::Unreachable)?;
         Ok((driver, DirectoryConnection { config, ldap }))
     }
 
-    /// Searches as the service account. Returns `None` unless exactly one entry matches.
+    /// Searches as the service account. Returns the entry with its groups, or `None` unless exactly
+    /// one entry matches.
     pub(super) async fn find(
         &mut self,
         login: &str,
-    ) -> Result<Option<DirectoryEntry>, DirectoryError> {
+    ) -> Result<Option<(DirectoryEntry, Vec<String>)>, DirectoryError> {
         let config = self.config;
         let password = config.bind_password.read()?;
-        if !self.bind(&config.bind_dn, &password).await? {
+        if self.bind(&config.bind_dn, &password).await? == PasswordVerdict::Wrong {
             return Err(DirectoryError::ServiceAccount);
         }
         let Some(entry) = self.search_user(login).await? else {
@@ -104,25 +121,42 @@ impl<'a> DirectoryConnection<'a> {
                 self.search_groups(base, &filter).await?
             }
         };
-        let groups: Vec<String> = groups.iter().map(|group| group.to_lowercase()).collect();
+        let comparable = Vec::from_iter(groups.iter().map(|group| comparable_dn(group)));
         let user = CompanyUser {
             name: format!("ldap:{name}"),
-            grant: config.grants.grant(&groups),
+            grant: config.grants.grant(&comparable),
         };
-        Ok(Some(DirectoryEntry { dn: entry.dn, user }))
+        Ok(Some((DirectoryEntry { dn: entry.dn, user }, groups)))
     }
 
-    /// Whether `password` is that of the entry `dn`.
-    pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, DirectoryError> {
+    /// Tries `password` for the entry `dn`.
+    pub(super) async fn bind(
+        &mut self,
+        dn: &str,
+        password: &str,
+    ) -> Result<PasswordVerdict, DirectoryError> {
         // Servers accept such a bind as an anonymous one (RFC 4513 §5.1.2). Some end a password at
         // its first zero.
         if dn.is_empty() || password.is_empty() || password.contains('\0') {
-            return Ok(false);
+            return Ok(PasswordVerdict::Wrong);
         }
-        let result = self.ldap.simple_bind(dn, password).await;
+        // Not critical, so a server without password policies ignores it.
+        let policy = RawControl {
+            ctype: PASSWORD_POLICY.to_owned(),
+            crit: false,
+            val: None,
+        };
+        let result = self
+            .ldap
+            .with_controls(policy)
+            .simple_bind(dn, password)
+            .await;
         match result? {
-            result if result.rc == 0 => Ok(true),
-            result if BIND_REFUSALS.contains(&result.rc) => Ok(false),
+            result if result.rc == 0 => Ok(match result.ctrls.iter().any(demands_change) {
+                true => PasswordVerdict::Temporary,
+                false => PasswordVerdict::Right,
+            }),
+            result if BIND_REFUSALS.contains(&result.rc) => Ok(PasswordVerdict::Wrong),
             result => Err(DirectoryError::Bind(result)),
         }
     }
@@ -161,6 +195,40 @@ impl<'a> DirectoryConnection<'a> {
         let entries = entries.into_iter().map(SearchEntry::construct);
         Ok(entries.map(|entry| entry.dn).collect())
     }
+}
+
+async fn connect(server: &LdapServer) -> Result<(LdapConnAsync, Ldap), DirectoryError> {
+    let addresses = meridian_sinks::resolve(&server.host, server.port).await?;
+    let attempts = Vec::from_iter(addresses.into_iter().map(|to| connect_to(server, to)));
+    first_success(attempts)
+        .await
+        .map_err(DirectoryError::Unreachable)
+}
+
+/// Includes the TLS handshake, because the system of a server that hangs still accepts connections.
+async fn connect_to(
+    server: &LdapServer,
+    address: SocketAddr,
+) -> Result<(LdapConnAsync, Ldap), DirectoryError> {
+    let stream = TcpStream::connect(address).await?.into_std()?;
+    let mut settings = LdapConnSettings::new().set_std_stream(StdStream::Tcp(stream));
+    if let Some(tls) = server.tls.clone() {
+        // `ldaps://` ignores StartTLS.
+        settings = settings.set_config(tls).set_starttls(true);
+    }
+    Ok(LdapConnAsync::with_settings(settings, &server.url).await?)
+}
+
+fn demands_change(Control(_, control): &Control) -> bool {
+    let value = control
+        .val
+        .as_deref()
+        .filter(|_| control.ctype == PASSWORD_POLICY);
+    let parts = value.and_then(|value| parse_tag(value).ok()?.1.expect_constructed());
+    parts.into_iter().flatten().any(|part| {
+        (part.class, part.id) == (TagClass::Context, POLICY_ERROR_TAG)
+            && part.payload == PL::P(vec![CHANGE_AFTER_RESET])
+    })
 }
 
 /// Names of attributes have no case.

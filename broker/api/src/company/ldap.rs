@@ -15,9 +15,9 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 
 use super::attempts::WrongAttempts;
-use super::directory::{DirectoryConnection, DirectoryEntry};
+use super::directory::{DirectoryConnection, DirectoryEntry, PasswordVerdict};
 use super::recent::RecentMap;
-use super::{CompanyError, is_name};
+use super::{CompanyError, is_name, logged};
 
 /// Connections to the directory at one time. Further requests wait.
 const CONNECTIONS_MAX: usize = 16;
@@ -116,7 +116,8 @@ impl LdapSignIn {
             Ok(Err(_)) => format!("no answer within {timeout:?}"),
             Err(_) => "its answer cannot be read".to_owned(),
         };
-        let reason = format!("the LDAP server {}: {reason}", self.0.config.url);
+        let urls = Vec::from_iter(self.0.config.servers.iter().map(|server| &*server.url));
+        let reason = format!("the LDAP server {}: {reason}", urls.join(", "));
         let next_step = "check the server, and [auth.ldap]".to_owned();
         (self.0.problems).report(PROBLEM, "", reason.clone(), next_step);
         Err(CompanyError::Unavailable(reason))
@@ -184,18 +185,30 @@ impl LdapState {
         password: Option<&str>,
     ) -> Result<DirectoryEntry, CompanyError> {
         let now = runtime::now();
-        let found = connection.find(login).await?;
+        let (found, groups) = connection.find(login).await?.unzip();
         self.problems.resolve(PROBLEM, "");
         if let Some(password) = password {
             let entry = found.clone().ok_or_else(unknown_user)?;
             self.wrong_by_entry.check(&entry.dn, now)?;
-            let is_right = connection.bind(&entry.dn, password).await;
-            if !is_right? {
-                self.wrong_by_entry.add(entry.dn, now);
-                return Err(CompanyError::refused("the directory refuses the password"));
+            match connection.bind(&entry.dn, password).await? {
+                PasswordVerdict::Right => {}
+                PasswordVerdict::Wrong => {
+                    self.wrong_by_entry.add(entry.dn, now);
+                    return Err(CompanyError::refused("the directory refuses the password"));
+                }
+                PasswordVerdict::Temporary => {
+                    let reason = "the password was reset: the user must change it in the directory";
+                    return Err(CompanyError::refused(reason));
+                }
             }
             let tag = hmac::sign(&self.password_key, password.as_bytes());
             (self.passwords.lock()).insert(login.to_owned(), (tag, entry), now);
+        }
+        if let (Some(DirectoryEntry { user, .. }), Some(groups)) = (&found, &groups)
+            && user.grant.is_none()
+        {
+            let (user, groups) = (&user.name, logged(groups));
+            tracing::warn!(user, groups, "No group of the user is in auth.ldap.roles");
         }
         (self.entries.lock()).insert(login.to_owned(), found.clone(), now);
         found.ok_or_else(unknown_user)

@@ -4,6 +4,7 @@
 //! prefix, so they never pass for a local user, a token, or each other.
 
 mod attempts;
+mod claims;
 mod directory;
 pub(crate) mod ldap;
 pub(crate) mod oidc;
@@ -22,6 +23,8 @@ use self::oidc::OidcSignIn;
 
 /// Longest name of a user, bytes.
 const NAME_BYTES_MAX: usize = 256;
+/// Longest list of groups or claims in the log, characters.
+const LOGGED_CHARS_MAX: usize = 8000;
 
 /// The ways to sign in that the configuration has.
 pub struct CompanySignIn {
@@ -73,4 +76,9 @@ impl CompanyError {
 
 fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}
+
+/// Names from the company's server as one text for the log.
+fn logged(names: &[String]) -> String {
+    names.join("; ").chars().take(LOGGED_CHARS_MAX).collect()
 }

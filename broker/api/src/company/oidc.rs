@@ -21,8 +21,9 @@ use serde_json::{Map, Value, json};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
+use super::claims::UserClaims;
 use super::provider::ProviderEndpoints;
-use super::{CompanyError, CompanyUser, is_name};
+use super::{CompanyError, CompanyUser, logged};
 
 /// Requests to the provider at one time.
 const REQUESTS_MAX: usize = 8;
@@ -59,6 +60,24 @@ pub(crate) struct ReturnedCode {
     pub(crate) redirect_url: String,
 }
 
+/// Why a code begins no session. The user may read the texts about groups.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OidcError {
+    #[error(transparent)]
+    NotProved(#[from] CompanyError),
+    #[error(
+        "the provider has left out the groups of user {name}, because they are too many: an \
+         administrator lets it send only the groups that are assigned to the application, or uses \
+         app roles with auth.oidc.groups_claim = \"roles\""
+    )]
+    TooManyGroups { name: String },
+    #[error(
+        "the ID token has no groups in `{claims}`, and the provider gives no user info: an \
+         administrator adds that claim to the ID token, or corrects auth.oidc.groups_claim"
+    )]
+    NoGroups { claims: String },
+}
+
 impl OidcSignIn {
     pub(super) fn start(config: Arc<OidcConfig>, node: &Node, data_dir: &Path) -> Self {
         let problems = node.cluster.problems.clone();
@@ -69,7 +88,7 @@ impl OidcSignIn {
         let settings = json!([
             config.issuer,
             config.client_id,
-            config.groups_claim,
+            config.groups_claims.join(","),
             config.grants
         ]);
         OidcSignIn {
@@ -109,14 +128,12 @@ impl OidcSignIn {
     pub(crate) async fn prove(
         &self,
         returned: ReturnedCode,
-    ) -> Result<(CompanyUser, String), CompanyError> {
+    ) -> Result<(CompanyUser, String), OidcError> {
         if !same(
             returned.state.as_bytes(),
             state_of(&returned.verifier).as_bytes(),
         ) {
-            return Err(CompanyError::refused(
-                "the state is that of another sign-in",
-            ));
+            return Err(CompanyError::refused("the state is that of another sign-in").into());
         }
         let nonce = nonce_of(&returned.verifier);
         let endpoints = self.endpoints().await?;
@@ -128,28 +145,69 @@ impl OidcSignIn {
         let redeem = |turn| endpoints.redeem(&self.config, &form, turn);
         let tokens = self.request(redeem).await?;
         let until = runtime::now() + WAIT_TIMEOUT;
-        let IdToken { mut claims, key } = self.keys.verify(&tokens.id_token, until).await?;
+        let verified = self.keys.verify(&tokens.id_token, until).await;
+        let IdToken { claims, key } = verified.map_err(CompanyError::from)?;
         let config = &self.config;
         check_recipient(&claims, &config.client_id, &nonce)?;
-        let wanted = [&config.name_claim, &config.groups_claim];
-        if wanted
+        let mut claims = UserClaims(claims);
+        self.complete(&mut claims, &endpoints, &tokens.access_token)
+            .await?;
+        self.problems.resolve(PROBLEM, "");
+        Ok((self.user_of(&claims)?, key))
+    }
+
+    /// Asks for the user info if the ID token lacks a claim. AD FS refuses that request, so its
+    /// failure ends the sign-in only if the token says nothing about groups.
+    async fn complete(
+        &self,
+        claims: &mut UserClaims,
+        endpoints: &ProviderEndpoints,
+        access_token: &str,
+    ) -> Result<(), OidcError> {
+        let wanted = &self.config.groups_claims;
+        let has = |claim: &String| !claims.groups(claim).is_empty();
+        if wanted.iter().all(has) && claims.name(&self.config.name_claim).is_some() {
+            return Ok(());
+        }
+        let can_decide = wanted
             .iter()
-            .any(|name| claim_texts(&claims, name).is_empty())
-        {
-            let ask = |turn| endpoints.user_info(&tokens.access_token, turn);
-            if let Some(user_info) = self.request(ask).await? {
-                claims = merged(claims, user_info)?;
+            .any(|claim| has(claim) || claims.is_left_out(claim));
+        match endpoints.user_info(access_token, self.turn().await?).await {
+            Ok(Some(user_info)) => claims.add(user_info)?,
+            Ok(None) => {}
+            Err(error) if can_decide => {
+                tracing::info!(%error, "A sign-in continues without the user info");
+            }
+            Err(error) => {
+                let failure = OidcError::NoGroups {
+                    claims: wanted.join(", "),
+                };
+                self.report(format!("{error}; {failure}"));
+                return Err(failure);
             }
         }
-        self.problems.resolve(PROBLEM, "");
-        let names = [config.name_claim.as_str(), "sub"].map(|name| claim_texts(&claims, name));
-        let name = names.into_iter().flatten().find(|name| is_name(name));
+        Ok(())
+    }
+
+    fn user_of(&self, claims: &UserClaims) -> Result<CompanyUser, OidcError> {
+        let name = claims.name(&self.config.name_claim).or(claims.name("sub"));
         let name = name.ok_or_else(|| CompanyError::refused("the ID token has no valid name"))?;
-        let user = CompanyUser {
-            name: format!("oidc:{name}"),
-            grant: (config.grants).grant(&claim_texts(&claims, &config.groups_claim)),
-        };
-        Ok((user, key))
+        let (name, wanted) = (format!("oidc:{name}"), &self.config.groups_claims);
+        let groups = wanted.iter().flat_map(|claim| claims.groups(claim));
+        let groups = Vec::from_iter(groups.map(str::to_owned));
+        let grant = self.config.grants.grant(&groups);
+        if grant.is_none() {
+            tracing::warn!(
+                user = name,
+                claims = logged(&Vec::from_iter(claims.0.keys().cloned())),
+                groups = logged(&groups),
+                "No group of the user is in auth.oidc.roles"
+            );
+            if wanted.iter().any(|claim| claims.is_left_out(claim)) {
+                return Err(OidcError::TooManyGroups { name });
+            }
+        }
+        Ok(CompanyUser { name, grant })
     }
 
     /// Requires that the provider still has the key of a session.
@@ -180,17 +238,25 @@ impl OidcSignIn {
         &self,
         request: impl FnOnce(OwnedSemaphorePermit) -> F,
     ) -> Result<T, CompanyError> {
+        let answer = request(self.turn().await?).await;
+        if let Err(CompanyError::Unavailable(reason)) = &answer {
+            self.report(reason.clone());
+        }
+        answer
+    }
+
+    async fn turn(&self) -> Result<OwnedSemaphorePermit, CompanyError> {
         let turn = Arc::clone(&self.turns).acquire_owned();
         let Ok(Ok(turn)) = runtime::timeout(WAIT_TIMEOUT, turn).await else {
             let reason = "too many sign-ins wait for the identity provider";
             return Err(CompanyError::Unavailable(reason.to_owned()));
         };
-        let answer = request(turn).await;
-        if let Err(CompanyError::Unavailable(reason)) = &answer {
-            let next_step = "check the provider, and [auth.oidc]".to_owned();
-            self.problems.report(PROBLEM, "", reason.clone(), next_step);
-        }
-        answer
+        Ok(turn)
+    }
+
+    fn report(&self, reason: String) {
+        let next_step = "check the provider, and [auth.oidc]".to_owned();
+        self.problems.report(PROBLEM, "", reason, next_step);
     }
 }
 
@@ -240,21 +306,6 @@ fn check_recipient(
     }
 }
 
-/// The claims of an ID token, and those that it lacks from `user_info` (OpenID Connect Core
-/// §5.3.2).
-fn merged(
-    claims: Map<String, Value>,
-    mut user_info: Map<String, Value>,
-) -> Result<Map<String, Value>, CompanyError> {
-    if user_info.get("sub") != claims.get("sub") {
-        return Err(CompanyError::refused(
-            "the user info is about another user (sub)",
-        ));
-    }
-    user_info.extend(claims);
-    Ok(user_info)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -276,17 +327,5 @@ mod tests {
             let checked = check_recipient(&claims(&token), "m", "n");
             assert_eq!(checked.is_ok(), is_right, "{token}");
         }
-    }
-
-    #[test]
-    fn user_info_adds_claims_of_the_same_subject_only() {
-        let token = claims(&json!({ "sub": "1", "name": "ann" }));
-        let user_info = |sub: &str| claims(&json!({ "sub": sub, "name": "bob", "groups": "a" }));
-        let all = merged(token.clone(), user_info("1")).unwrap();
-        assert_eq!(
-            all,
-            claims(&json!({ "sub": "1", "name": "ann", "groups": "a" }))
-        );
-        assert!(merged(token, user_info("2")).is_err());
     }
 }

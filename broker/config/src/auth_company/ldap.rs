@@ -12,15 +12,16 @@ use meridian_sinks::http::{HttpTarget, is_loopback_name};
 use meridian_sinks::{ConfiguredSecret, TlsFiles};
 use rustls::ClientConfig;
 
-use super::{SectionMistake, either_secret, read_grants, required};
+use super::{SectionMistake, comparable_dn, either_secret, one_or_more, read_grants, required};
 use crate::secrets::secret_key;
 
 keys! {
     /// `[auth.ldap]`, as it is written.
     struct LdapKeys {
         /// The directory that checks the passwords of people in the HTTP API: `ldaps://host` or
-        /// `ldap://host`, with or without a port. Required.
-        url: Option<String> = Key::hidden("URL"),
+        /// `ldap://host`, with or without a port. Of several servers, the first one that answers
+        /// is used. Required.
+        url: Vec<String> = one_or_more("URLs", &[]),
         /// Whether `ldap://` is encrypted by StartTLS. Only a server on this machine may do
         /// without.
         starttls: bool = Key::boolean().or(true),
@@ -55,14 +56,8 @@ keys! {
 /// `[auth.ldap]`, checked.
 #[derive(Debug)]
 pub struct LdapConfig {
-    /// Scheme, host and port.
-    pub url: String,
-    /// Name or address of the server.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-    /// `None` without encryption. With it, `ldap://` uses StartTLS.
-    pub tls: Option<Arc<ClientConfig>>,
+    /// The servers of the directory, in the order in which they are tried.
+    pub servers: Vec<LdapServer>,
     /// The service account.
     pub bind_dn: String,
     /// Its password.
@@ -75,7 +70,7 @@ pub struct LdapConfig {
     pub name_attribute: String,
     /// Where the groups of a user are.
     pub groups: GroupSource,
-    /// The rights of the groups, by their distinguished names in lower case.
+    /// The rights of the groups, by the [`comparable_dn`] of each.
     pub grants: GroupGrants,
     /// How long a sign-in may take.
     pub timeout: Duration,
@@ -83,6 +78,19 @@ pub struct LdapConfig {
     pub recheck: Duration,
     /// Wrong passwords after which a user is refused.
     pub attempts_max: u32,
+}
+
+/// One server of the directory.
+#[derive(Debug)]
+pub struct LdapServer {
+    /// Scheme, host and port.
+    pub url: String,
+    /// Name or address of the server.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// `None` without encryption. With it, `ldap://` uses StartTLS.
+    pub tls: Option<Arc<ClientConfig>>,
 }
 
 /// Where the groups of a user are.
@@ -104,22 +112,10 @@ pub(super) fn read(
     section: &str,
 ) -> Result<LdapConfig, SectionMistake> {
     let keys = LdapKeys::read(reader, section);
-    let grants = read_grants(reader, section, str::to_lowercase);
-    let url = required("url", keys.url, "ldaps://host")?;
-    let (is_ldaps, host, port) = server(&url).map_err(|detail| ("url", detail))?;
-    reader.show(&format!("{section}.url"), url.as_str());
-    let tls = if is_ldaps || keys.starttls {
-        let files = TlsFiles {
-            ca: keys.ca,
-            pair: None,
-        };
-        Some(Arc::new(files.config().map_err(|detail| ("ca", detail))?))
-    } else if is_loopback_name(&host) {
-        None
-    } else {
-        let detail = "sends passwords to another machine without encryption: remove the key";
-        return Err(("starttls", detail.to_owned()));
-    };
+    let grants = read_grants(reader, section, comparable_dn);
+    required("url", keys.url.first().cloned(), "ldaps://host")?;
+    let servers = keys.url.iter().map(|url| server(url, &keys));
+    let servers = servers.collect::<Result<_, _>>()?;
     let bind_dn = required("bind_dn", keys.bind_dn, "cn=meridian,dc=example,dc=com")?;
     let password_file = keys.bind_password_file;
     let password = either_secret(keys.bind_password, "bind_password_file", password_file)?;
@@ -137,10 +133,7 @@ pub(super) fn read(
         },
     };
     Ok(LdapConfig {
-        url,
-        host,
-        port,
-        tls,
+        servers,
         bind_dn,
         bind_password: password.ok_or_else(missing)?,
         user_base: required("user_base", keys.user_base, "ou=people,dc=example,dc=com")?,
@@ -154,8 +147,30 @@ pub(super) fn read(
     })
 }
 
+fn server(url: &str, keys: &LdapKeys) -> Result<LdapServer, SectionMistake> {
+    let (is_ldaps, host, port) = url_parts(url).map_err(|detail| ("url", detail))?;
+    let tls = if is_ldaps || keys.starttls {
+        let files = TlsFiles {
+            ca: keys.ca.clone(),
+            pair: None,
+        };
+        Some(Arc::new(files.config().map_err(|detail| ("ca", detail))?))
+    } else if is_loopback_name(&host) {
+        None
+    } else {
+        let detail = "sends passwords to another machine without encryption: remove the key";
+        return Err(("starttls", detail.to_owned()));
+    };
+    Ok(LdapServer {
+        url: url.to_owned(),
+        host,
+        port,
+        tls,
+    })
+}
+
 /// Whether the scheme of `url` is `ldaps`, its host, and its port.
-fn server(url: &str) -> Result<(bool, String, u16), String> {
+fn url_parts(url: &str) -> Result<(bool, String, u16), String> {
     let (is_ldaps, rest, default_port) = match url.split_once("://") {
         Some(("ldaps", rest)) => (true, rest, 636),
         Some(("ldap", rest)) => (false, rest, 389),

@@ -11,7 +11,7 @@ use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::ConfiguredSecret;
 use meridian_sinks::http::HttpTarget;
 
-use super::{SectionMistake, either_secret, read_grants, required};
+use super::{SectionMistake, either_secret, one_or_more, read_grants, required};
 use crate::secrets::secret_key;
 
 keys! {
@@ -34,7 +34,8 @@ keys! {
         /// The claim with the name of the user. If the provider does not send it, `sub` counts.
         name_claim: String = Key::text().or("preferred_username"),
         /// The claim with the groups of the user; a name that begins with `/` is a JSON pointer.
-        groups_claim: String = Key::text().or("groups"),
+        /// The values of several claims count together. `email` counts only if it is verified.
+        groups_claim: Vec<String> = one_or_more("claims", &["groups"]),
         /// How long a session lasts. Changes of a user at the provider count from the next sign-in.
         session_lifetime: Duration = Key::measured(&DURATION, SECOND..=DAY / 2).or("12h"),
         /// Interval at which the provider's keys are fetched. An unknown key has them fetched at
@@ -64,8 +65,8 @@ pub struct OidcConfig {
     pub scope: String,
     /// The claim with the name of the user.
     pub name_claim: String,
-    /// The claim with its groups.
-    pub groups_claim: String,
+    /// The claims with its groups.
+    pub groups_claims: Vec<String>,
     /// The rights of the groups.
     pub grants: GroupGrants,
     /// How long a session lasts.
@@ -83,6 +84,12 @@ pub(super) fn read(
     if keys.redirect_urls.is_empty() {
         let detail = "is missing: write the address of the dashboard, [\"https://fleet.example/\"]";
         return Err(("redirect_urls", detail.to_owned()));
+    }
+    if keys.groups_claim.is_empty() {
+        return Err((
+            "groups_claim",
+            "is empty: name a claim, such as \"groups\"".to_owned(),
+        ));
     }
     let address = KeyAddress::discovery(&issuer, keys.ca.as_deref());
     let address = address.map_err(|detail| ("issuer", detail))?;
@@ -110,7 +117,7 @@ pub(super) fn read(
         label: keys.label,
         scope: keys.scopes.join(" "),
         name_claim: keys.name_claim,
-        groups_claim: keys.groups_claim,
+        groups_claims: keys.groups_claim,
         grants,
         session_lifetime: keys.session_lifetime,
     })
