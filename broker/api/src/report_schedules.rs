@@ -15,7 +15,7 @@ use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use crate::notifications::{SETTINGS_BYTES_MAX, TestMessages, configured};
+use crate::notifications::{SETTINGS_BYTES_MAX, TestMessages, admit_test, configured};
 use crate::{Api, ApiState};
 
 /// A schedule with its state.
@@ -112,6 +112,7 @@ pub(crate) async fn test(
 ) -> Result<Json<TestMessages>, HttpProblem> {
     let schedule = saved::find::<ReportSchedule>(&api.node, caller.scope(), &id)?;
     let channels = configured(&api)?;
+    admit_test(channels, &caller, schedule.settings().recipients.len())?;
     let data = test_schedule(&api.node, caller.scope(), channels, &schedule).await;
     Ok(Json(TestMessages { data }))
 }

@@ -236,7 +236,8 @@ impl Findings<'_> {
         }
         let mail = config.notifications.iter().flat_map(|of| &of.mail);
         for login in mail.flat_map(|mail| &mail.login) {
-            self.readable_file("notifications.mail.password_file", &login.password_file);
+            let key = format!("notifications.mail.{}", login.secret_key());
+            self.readable_file(&key, &login.secret_file);
         }
     }
 

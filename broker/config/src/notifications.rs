@@ -11,8 +11,10 @@ use meridian_fleet::notifications::{
     NotificationOptions, read_password,
 };
 use meridian_fleet::push::PushOptions;
+use meridian_settings::units::MINUTE_RATE;
 use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::http::{HttpTarget, is_loopback_name};
+use meridian_sinks::{AccessTokens, ClientCredentials, ConfiguredSecret, TokenSource};
 
 use crate::dashboard::origin_of;
 use crate::secrets::headers_key;
@@ -21,6 +23,7 @@ use crate::sinks::{SinkConfig, SinkKind};
 /// Name of the section, and of the sink that selects the alerts.
 const SECTION: &str = "notifications";
 const MAIL: &str = "notifications.mail";
+const OAUTH: &str = "notifications.mail.oauth";
 const SERVICES: &str = "notifications.services";
 
 /// A key of a section, and its mistake.
@@ -50,6 +53,25 @@ keys! {
         username: Option<String> = Key::text(),
         /// File with the password of that user. It is read for each mail.
         password_file: Option<PathBuf> = Key::path(),
+        /// PEM; the authorities that are trusted instead of the system's.
+        ca: Option<PathBuf> = Key::path(),
+        /// Mails that a node sends at most, at even intervals.
+        rate: Option<u64> = Key::measured_or_off(&MINUTE_RATE, 1..=60_000).or("off"),
+    }
+}
+
+keys! {
+    /// `[notifications.mail.oauth]`, as it is written.
+    struct MailTokenKeys {
+        /// The endpoint that issues access tokens for client credentials. With this section,
+        /// `username` signs in with such a token (XOAUTH2) instead of a password. Required.
+        token_url: Option<String> = Key::hidden("URL"),
+        /// The name of Meridian there. Required.
+        client_id: Option<String> = Key::text(),
+        /// File with its secret. It is read for each mail. Required.
+        client_secret_file: Option<PathBuf> = Key::path(),
+        /// The scope to ask for.
+        scope: Option<String> = Key::text(),
         /// PEM; the authorities that are trusted instead of the system's.
         ca: Option<PathBuf> = Key::path(),
     }
@@ -84,11 +106,13 @@ pub(super) fn read(
 ) -> Option<Arc<NotificationOptions>> {
     let keys = NotificationKeys::read(reader, SECTION);
     let mail_keys = MailKeys::read(reader, MAIL);
+    let token_keys = MailTokenKeys::read(reader, OAUTH);
+    let token_keys = reader.has_section(OAUTH).then_some(token_keys);
     if !reader.has_section(SECTION) {
         return None;
     }
     let mail = match reader.has_section(MAIL) {
-        true => reported(reader, MAIL, mail_server(mail_keys)),
+        true => reported(reader, MAIL, mail_server(mail_keys, token_keys)),
         false => None,
     };
     let mut services = BTreeMap::new();
@@ -123,22 +147,11 @@ fn missing(key: &'static str, example: &str) -> KeyMistake {
     (key, format!("is missing: write {example}"))
 }
 
-fn mail_server(keys: MailKeys) -> Result<MailServer, KeyMistake> {
+fn mail_server(keys: MailKeys, oauth: Option<MailTokenKeys>) -> Result<MailServer, KeyMistake> {
     let host = keys.host.filter(|host| !host.is_empty());
     let host = host.ok_or_else(|| missing("host", "smtp.example.com"))?;
     let from = (keys.from).ok_or_else(|| missing("from", "fleet@example.com"))?;
-    let login = match (keys.username, keys.password_file) {
-        (None, None) => None,
-        (None, Some(_)) => return Err(missing("username", "the user of the password")),
-        (Some(_), None) => return Err(missing("password_file", "the file of the password")),
-        (Some(username), Some(password_file)) => {
-            read_password(&password_file).map_err(|error| ("password_file", error.to_string()))?;
-            Some(MailLogin {
-                username,
-                password_file,
-            })
-        }
-    };
+    let login = mail_login(keys.username, keys.password_file, oauth)?;
     if login.is_some() && keys.security == MailSecurity::None && !is_loopback_name(&host) {
         let detail = "sends the password to another machine without encryption: write starttls";
         return Err(("security", detail.to_owned()));
@@ -155,7 +168,43 @@ fn mail_server(keys: MailKeys) -> Result<MailServer, KeyMistake> {
         security: keys.security,
         ca: keys.ca,
     };
-    MailServer::new(connection, &from, login).map_err(|error| (error.key(), error.to_string()))
+    let server = MailServer::new(connection, &from, login);
+    let server = server.map_err(|error| (error.key(), error.to_string()))?;
+    Ok(server.with_rate(keys.rate))
+}
+
+fn mail_login(
+    username: Option<String>,
+    password_file: Option<PathBuf>,
+    oauth: Option<MailTokenKeys>,
+) -> Result<Option<MailLogin>, KeyMistake> {
+    let login = match (username, password_file, oauth) {
+        (None, None, None) => return Ok(None),
+        (None, ..) => return Err(missing("username", "the user at the mail server")),
+        (_, None, None) => return Err(missing("password_file", "the file of the password")),
+        (_, Some(_), Some(_)) => {
+            let detail = "cannot be combined with the section `oauth`: remove one of them";
+            return Err(("password_file", detail.to_owned()));
+        }
+        (Some(username), Some(file), None) => MailLogin::new(username, file, None),
+        (Some(username), None, Some(keys)) => token_login(username, keys)?,
+    };
+    read_password(&login.secret_file).map_err(|error| (login.secret_key(), error.to_string()))?;
+    Ok(Some(login))
+}
+
+fn token_login(username: String, keys: MailTokenKeys) -> Result<MailLogin, KeyMistake> {
+    let url = (keys.token_url).ok_or_else(|| missing("oauth.token_url", "https://host/token"))?;
+    let id = (keys.client_id).ok_or_else(|| missing("oauth.client_id", "the id of the client"))?;
+    let file = keys.client_secret_file;
+    let file = file.ok_or_else(|| missing("oauth.client_secret_file", "the file of its secret"))?;
+    let secret = ConfiguredSecret::File(file.clone());
+    let client = ClientCredentials::new(&url, keys.ca.as_deref(), &id, secret);
+    let mut client = client.map_err(|detail| ("oauth.token_url", detail))?;
+    client.check_ca().map_err(|detail| ("oauth.ca", detail))?;
+    client.scope = keys.scope;
+    let tokens = AccessTokens::new(TokenSource::Endpoint(client));
+    Ok(MailLogin::new(username, file, Some(tokens)))
 }
 
 fn service(name: &str, keys: MessageServiceKeys) -> Result<MessageService, KeyMistake> {
@@ -246,6 +295,11 @@ mod tests {
             ),
             (format!("{login}security = 'none'"), "mail.security"),
             (format!("{login}ca = 'password'"), "mail.ca"),
+            (format!("{login}rate = '1/s'"), "mail.rate"),
+            (
+                format!("{login}[notifications.mail.oauth]"),
+                "mail.password_file",
+            ),
             (CHAT_TEXT.replace("https", "http"), "services.chat.url"),
             (CHAT_TEXT.replace("{{text", "{{tekst"), "services.chat.body"),
         ] {

@@ -6,6 +6,7 @@
 
 mod certificates;
 mod map_file;
+mod outside_rules;
 mod service_user;
 
 use std::net::{IpAddr, SocketAddr};
@@ -35,6 +36,7 @@ impl Review {
         review.empty_files(config);
         review.listener_certificates(config);
         review.map_file(config);
+        review.faults.extend(config.unaccepted_settings());
         if let Some(cluster) = &config.cluster.options {
             review.node_certificate(cluster);
             review.own_address(cluster);

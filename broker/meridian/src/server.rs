@@ -110,6 +110,15 @@ impl Server {
         let (stop, stopped) = watch::channel(false);
         let sources = watched(config, &keys, &node);
         let problems = node.cluster.problems.clone();
+        for setting in config.unaccepted_settings() {
+            let next_step = format!("correct {}, and restart the node", setting.key);
+            problems.report(
+                "unaccepted_setting",
+                &setting.key,
+                setting.to_string(),
+                next_step,
+            );
+        }
         let (reloads, watcher) = reload::watch(sources, problems.clone(), hangup, stopped);
         let memory = Arc::clone(&node.broker.memory);
         let activity = Arc::clone(&node.cluster.activity);
@@ -139,7 +148,7 @@ impl Server {
         let mut shown = config.shown(self.node.id);
         shown["dashboard"]["ws"] = page_servers.ws.clone().into();
         shown["dashboard"]["wss"] = page_servers.wss.clone().into();
-        shown["dashboard"]["addresses"] = config.addresses.is_some().into();
+        shown["dashboard"]["addresses"] = config.allowed_geocoder().is_some().into();
         let AuthPaths {
             users: users_file,
             acl: acl_file,
@@ -159,7 +168,7 @@ impl Server {
             notifications: self.services.channels.clone(),
             config: shown,
             page_servers,
-            addresses: config.addresses.clone().map(AddressLookup::new),
+            addresses: config.allowed_geocoder().cloned().map(AddressLookup::new),
             arrival_searches: Arc::clone(&self.services.arrival_searches),
             stopped: self.stop.subscribe(),
             sessions: ApiSessions::default(),

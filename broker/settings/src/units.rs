@@ -94,6 +94,13 @@ pub const RATE: Unit<u64> = Unit {
     number: |&number| number.into(),
     suffix: "_per_s",
 };
+/// A rate such as `30/min`.
+pub const MINUTE_RATE: Unit<u64> = Unit {
+    read: per_minute,
+    show: |rate| format!("{rate}/min"),
+    number: |&number| number.into(),
+    suffix: "_per_min",
+};
 /// [`bytes_per_second`].
 pub const BYTES_RATE: Unit<u64> = Unit {
     read: bytes_per_second,
@@ -245,6 +252,13 @@ pub fn per_second(text: &str) -> Result<u64, String> {
     number
         .filter(|number| *number > 0)
         .ok_or_else(|| format!("`{text}` is not a rate: write 100/s"))
+}
+
+fn per_minute(text: &str) -> Result<u64, String> {
+    let number = text
+        .strip_suffix("/min")
+        .and_then(|number| number.trim().parse().ok());
+    number.ok_or_else(|| format!("`{text}` is not a rate: write 30/min"))
 }
 
 /// `64KB/s`, bytes per second.

@@ -182,7 +182,10 @@ pub(crate) async fn get(
         )
     })?;
     let lookup = api.addresses.clone().ok_or_else(|| {
-        HttpProblem::conflict("the node looks up no addresses: an administrator sets addresses.url")
+        HttpProblem::conflict(
+            "the node looks up no addresses: an administrator sets addresses.url to a server that \
+             allows vehicle tracking",
+        )
     })?;
     let tenant = caller.scope().tenant().map(|tenant| &*tenant.name);
     let address = lookup.find(AddressCell::around(near, tenant)).await;

@@ -3,9 +3,11 @@
 pub(crate) mod rules;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use meridian_base::runtime;
 use meridian_fleet::notifications::{Channels, TestMessage};
 use meridian_gateways::http::HttpProblem;
 use serde::Serialize;
@@ -75,5 +77,18 @@ pub(crate) fn configured(api: &Api) -> Result<&Arc<Channels>, HttpProblem> {
             "the node sends no notifications: an administrator adds the section `notifications` \
              to the configuration of all nodes",
         )
+    })
+}
+
+/// Counts a test with so many messages for the tenant of the caller, or refuses it.
+pub(crate) fn admit_test(
+    channels: &Channels,
+    caller: &Caller,
+    messages: usize,
+) -> Result<(), HttpProblem> {
+    let tenant = caller.scope().tenant().map(|tenant| &*tenant.name);
+    let taken = channels.tests.take(tenant, messages, runtime::now());
+    taken.map_err(|error| {
+        HttpProblem::too_many(error.to_string()).retry_after(Duration::from_secs(error.wait_s))
     })
 }

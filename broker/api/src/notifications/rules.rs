@@ -15,7 +15,7 @@ use meridian_gateways::http::{HttpProblem, read_body};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{SETTINGS_BYTES_MAX, TestMessages, configured};
+use super::{SETTINGS_BYTES_MAX, TestMessages, admit_test, configured};
 use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
@@ -123,6 +123,7 @@ pub(crate) async fn test(
 ) -> Result<Json<TestMessages>, HttpProblem> {
     let rule = saved::find::<AlertRule>(&api.node, caller.scope(), &id)?;
     let channels = channels_for(&api, rule.settings())?;
+    admit_test(&channels, &caller, rule.settings().channels().count())?;
     let data = test_rule(&api.node, caller.scope(), &*channels, &rule).await;
     Ok(Json(TestMessages { data }))
 }

@@ -16,6 +16,7 @@ use super::pending::{AlertPlace, PendingAlert, is_crowded};
 use super::progress::MessagePace;
 use super::queue::{DueMessage, RecipientQueue};
 use super::recipient::RuleRecipient;
+use super::retry::FailedAttempt;
 use super::rule::AlertRule;
 use super::summary::AlertSummary;
 use crate::saved::SavedSettings;
@@ -213,7 +214,7 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
     pub(super) fn record(
         &mut self,
         message: &DueMessage,
-        error: Option<&str>,
+        error: Option<&FailedAttempt>,
         now_ms: i64,
     ) -> &'static str {
         match message.is_escalation {

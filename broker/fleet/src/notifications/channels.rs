@@ -8,13 +8,16 @@ use meridian_node::node::Node;
 use serde_json::{Value, json};
 
 use super::mail::{MailError, OutgoingMail};
+use super::mail_turns::MailLane;
 use super::message::AlertMessage;
 use super::options::{MissingChannel, NotificationOptions};
 use super::page;
 use super::queue::DueMessage;
 use super::recipient::Channel;
+use super::retry::RetryPause;
 use super::rule::AlertRule;
-use super::service::MessageServiceError;
+use super::service::{MessageServiceError, without_markup};
+use super::test_rates::TestRates;
 use super::transport::RuleTransport;
 use super::words::{MessageLanguage, Wording};
 use crate::push::{BrowserError, PushSubscription, UserBrowsers};
@@ -38,10 +41,28 @@ pub enum ChannelError {
     Page(#[from] TableError),
 }
 
+impl ChannelError {
+    pub(crate) fn pause(&self) -> RetryPause {
+        match self {
+            Self::Mail(MailError::Server { source, .. }) if source.is_permanent() => {
+                RetryPause::Refused
+            }
+            Self::Service {
+                source: MessageServiceError::Refused { pause, .. },
+                ..
+            } => *pause,
+            Self::Browser(BrowserError::Later { asked, .. }) => RetryPause::at_least(*asked),
+            Self::Browser(BrowserError::Refused { .. }) => RetryPause::Refused,
+            _ => RetryPause::Growing,
+        }
+    }
+}
+
 /// The channels of the configuration, ready to send. The default has only the channel `page`.
 #[derive(Default)]
 pub struct Channels {
     pub options: Arc<NotificationOptions>,
+    pub tests: TestRates,
     browsers: Option<UserBrowsers>,
 }
 
@@ -49,21 +70,27 @@ impl Channels {
     pub fn new(options: Arc<NotificationOptions>) -> Self {
         Channels {
             browsers: options.push.clone().map(UserBrowsers::new),
+            tests: TestRates::default(),
             options,
         }
     }
 
     pub(crate) async fn send_mail(
         &self,
+        lane: MailLane,
         to: &str,
         mail: &OutgoingMail,
     ) -> Result<(), ChannelError> {
-        Ok(self.options.mail()?.send(to, mail).await?)
+        Ok(self.options.mail()?.send(lane, to, mail).await?)
     }
 }
 
 impl RuleTransport for Channels {
     type Error = ChannelError;
+
+    fn pause_after(&self, error: &ChannelError) -> RetryPause {
+        error.pause()
+    }
 
     async fn send(
         &self,
@@ -93,12 +120,14 @@ impl RuleTransport for Channels {
                     html: None,
                     csv: None,
                 };
-                self.send_mail(to, &mail).await
+                let lane = MailLane::new(rule.tenant(), due.is_critical());
+                self.send_mail(lane, to, &mail).await
             }
             Channel::Service => {
                 let service = self.options.service(due.recipient.service.as_deref())?;
-                let text = message.text(service.text_chars_max);
-                let sent = service.send(to, &message.subject(), &text).await;
+                let [subject, text] = [message.subject(), message.text(service.text_chars_max)]
+                    .map(|text| without_markup(&text, message.dashboard_url));
+                let sent = service.send(to, &subject, &text).await;
                 sent.map_err(|source| ChannelError::Service {
                     name: service.name.clone(),
                     source,

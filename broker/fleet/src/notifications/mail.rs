@@ -9,20 +9,22 @@ use lettre::address::AddressError;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Attachment, Mailbox, MultiPart, SinglePart};
 use lettre::transport::smtp;
-use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
 use meridian_base::runtime;
 use ring::digest;
-use tokio::sync::Semaphore;
+
+use super::mail_login::{MailLogin, MailLoginError};
+use super::mail_turns::{MailLane, MailTurns};
 
 /// Time limit of one mail, and the further time for each megabyte of an attachment.
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a mail waits for a connection, so that a server that hangs holds up no rule for long.
-const TURN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Simultaneous connections. Providers refuse more than a few.
-const CONNECTIONS_MAX: usize = 3;
+/// How long a mail waits for its turn, so that a server that hangs holds up no rule for long. It
+/// suffices for the 20 recipients of a rule at 30 mails a minute.
+const TURN_TIMEOUT: Duration = Duration::from_secs(40);
+/// Time limit for each address of the host, so that a silent one leaves time for the next.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The encryption of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,14 +46,6 @@ pub struct MailConnection {
     pub ca: Option<PathBuf>,
 }
 
-/// The user at the mail server.
-#[derive(Debug)]
-pub struct MailLogin {
-    pub username: String,
-    /// Read for each mail, so that a new password needs no restart.
-    pub password_file: PathBuf,
-}
-
 /// `[notifications.mail]`
 pub struct MailServer {
     host: String,
@@ -59,7 +53,7 @@ pub struct MailServer {
     tls: Tls,
     from: Mailbox,
     pub login: Option<MailLogin>,
-    connections: Semaphore,
+    turns: MailTurns,
 }
 
 /// A mail without its recipient.
@@ -80,23 +74,17 @@ pub enum MailError {
     Address(#[from] AddressError),
     #[error(transparent)]
     Content(#[from] lettre::error::Error),
-    #[error(transparent)]
-    Password(#[from] MailPasswordError),
+    #[error("the sign-in at the mail server {host}: {source}")]
+    Login {
+        host: String,
+        source: MailLoginError,
+    },
     #[error("too many mails wait for {host}")]
     Busy { host: String },
     #[error("the mail server {host}: {source}")]
     Server { host: String, source: smtp::Error },
     #[error("the mail server {host}: no answer within {limit:?}")]
     Silent { host: String, limit: Duration },
-}
-
-/// Why a file gives no password.
-#[derive(Debug, thiserror::Error)]
-pub enum MailPasswordError {
-    #[error("{file}: {source}")]
-    Unreadable { file: PathBuf, source: io::Error },
-    #[error("{file} is empty")]
-    Empty { file: PathBuf },
 }
 
 /// A mistake in `[notifications.mail]`.
@@ -132,19 +120,6 @@ pub(super) fn read_address(address: &str) -> Result<Address, MailError> {
     Ok(address.parse()?)
 }
 
-/// Reads a password, without the line break at its end.
-pub fn read_password(file: &Path) -> Result<String, MailPasswordError> {
-    let text = std::fs::read_to_string(file);
-    let text = text.map_err(|source| MailPasswordError::Unreadable {
-        file: file.into(),
-        source,
-    })?;
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(MailPasswordError::Empty { file: file.into() }),
-        password => Ok(password.to_owned()),
-    }
-}
-
 impl MailServer {
     /// Checks the settings, and opens no connection.
     pub fn new(
@@ -170,34 +145,60 @@ impl MailServer {
             port,
             from,
             login,
-            connections: Semaphore::new(CONNECTIONS_MAX),
+            turns: MailTurns::new(None),
         })
     }
 
+    /// Limits the mails in a minute.
+    #[must_use]
+    pub fn with_rate(mut self, rate_per_min: Option<u64>) -> Self {
+        self.turns = MailTurns::new(rate_per_min);
+        self
+    }
+
     /// Returns when the server has accepted the mail.
-    pub(super) async fn send(&self, to: &str, mail: &OutgoingMail) -> Result<(), MailError> {
-        let message = self.message(to, mail)?;
-        let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host)
-            .port(self.port)
-            .tls(self.tls.clone())
-            .hello_name(ClientId::Domain(self.from.email.domain().to_owned()));
-        if let Some(login) = &self.login {
-            let password = read_password(&login.password_file)?;
-            transport = transport.credentials(Credentials::new(login.username.clone(), password));
-        }
-        let transport = transport.build::<Tokio1Executor>();
-        let megabytes = mail.csv.as_ref().map_or(0, |(_, csv)| csv.len() >> 20);
-        let limit = SEND_TIMEOUT * (1 + megabytes as u32);
-        let turn = runtime::timeout(TURN_TIMEOUT, self.connections.acquire()).await;
+    pub(super) async fn send(
+        &self,
+        lane: MailLane,
+        to: &str,
+        mail: &OutgoingMail,
+    ) -> Result<(), MailError> {
         let host = self.host.clone();
-        let Ok(_connection) = turn else {
+        let Ok(_turn) = runtime::timeout(TURN_TIMEOUT, self.turns.take(lane)).await else {
             return Err(MailError::Busy { host });
         };
-        match runtime::timeout(limit, transport.send(message)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(source)) => Err(MailError::Server { host, source }),
-            Err(_) => Err(MailError::Silent { host, limit }),
-        }
+        let megabytes = mail.csv.as_ref().map_or(0, |(_, csv)| csv.len() >> 20);
+        let limit = SEND_TIMEOUT * (1 + megabytes as u32);
+        let sent = runtime::timeout(limit, self.transmit(self.message(to, mail)?)).await;
+        sent.unwrap_or(Err(MailError::Silent { host, limit }))
+    }
+
+    async fn transmit(&self, message: Message) -> Result<(), MailError> {
+        let transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host)
+            .port(self.port)
+            .timeout(Some(CONNECT_TIMEOUT))
+            .tls(self.tls.clone())
+            .hello_name(ClientId::Domain(self.from.email.domain().to_owned()));
+        let host = || self.host.clone();
+        let sent = if let Some(login) = &self.login {
+            let not_signed_in = |source| MailError::Login {
+                host: host(),
+                source,
+            };
+            let credentials = login.credentials().await.map_err(not_signed_in)?;
+            let transport = transport
+                .credentials(credentials)
+                .authentication(login.mechanisms());
+            let sent = transport.build::<Tokio1Executor>().send(message).await;
+            login.record(sent.as_ref().err()).map_err(not_signed_in)?;
+            sent
+        } else {
+            transport.build::<Tokio1Executor>().send(message).await
+        };
+        sent.map(drop).map_err(|source| MailError::Server {
+            host: host(),
+            source,
+        })
     }
 
     fn message(&self, to: &str, mail: &OutgoingMail) -> Result<Message, MailError> {

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::recipient::{Channel, RuleRecipient};
+use super::retry::RetryPause;
 use super::summary::{AlertSummary, count_of, merged};
 
-const RETRY_MS_MIN: i64 = 5_000;
-const RETRY_MS_MAX: i64 = 5 * 60_000;
 /// A recipient that has failed for so long no longer makes critical alerts wait for room. It would
 /// keep them from all other recipients.
 const BLOCKING_MS_MAX: i64 = 60_000;
@@ -16,11 +15,6 @@ const CROWDED_BLOCKING_MS_MAX: i64 = 5_000;
 const POSTPONE_AFTER_MS: i64 = 10_000;
 /// Postponed lines of a recipient. Further lines keep their order.
 const POSTPONED_MAX: usize = 20;
-
-/// The pause after this number of failed attempts.
-pub(crate) fn retry_delay_ms(failures: u32) -> i64 {
-    (RETRY_MS_MIN << failures.saturating_sub(1).min(16)).min(RETRY_MS_MAX)
-}
 
 /// When the messages of a queue may leave.
 #[derive(Clone, Copy, PartialEq)]
@@ -54,6 +48,9 @@ pub(super) struct SendAttempts {
     pub(super) last_ms: i64,
     #[serde(default)]
     pub(super) last_total: u64,
+    /// The pause from `last_ms` on.
+    #[serde(default)]
+    pub(super) pause: RetryPause,
 }
 
 impl RecipientProgress {
@@ -61,7 +58,10 @@ impl RecipientProgress {
         // A time in the far future is that of a wrong clock, and stops no message.
         let is_over = |since_ms: i64, pause_ms: i64| (now_ms - since_ms).abs() >= pause_ms;
         match (self.attempts, pace) {
-            (Some(of), _) => is_over(of.last_ms, retry_delay_ms(of.count)),
+            (Some(of), _) => {
+                let is_critical = pace == MessagePace::AtOnce;
+                is_over(of.last_ms, of.pause.length_ms(of.count, is_critical))
+            }
             (None, MessagePace::AtOnce) => true,
             (None, MessagePace::Bundled { interval_ms }) => {
                 self.told_ms.is_none_or(|ms| is_over(ms, interval_ms))
@@ -136,6 +136,7 @@ impl RecipientProgress {
             first_total: earlier.map_or(end, |of| of.first_total),
             last_ms: now_ms,
             last_total: end,
+            pause: RetryPause::Growing,
         });
         message
     }

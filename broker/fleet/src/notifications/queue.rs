@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::failures::DeliveryFailure;
 use super::progress::{MessagePace, RecipientProgress};
 use super::recipient::RuleRecipient;
+use super::retry::{FailedAttempt, RetryPause};
 use super::summary::{AlertSummary, count_of, merged};
 
 /// Up to this number, each alert has a line of its own.
@@ -195,14 +196,18 @@ impl RecipientQueue {
     pub(super) fn record(
         &mut self,
         message: &DueMessage,
-        error: Option<&str>,
+        error: Option<&FailedAttempt>,
         now_ms: i64,
     ) -> &'static str {
         let mut name = if error.is_none() { "sent" } else { "failed" };
         let mut recipients = self.recipients.iter_mut();
         if let Some(progress) = recipients.find(|one| one.recipient == message.recipient)
-            && let Some(attempts) = progress.attempts
+            && let Some(attempts) = &mut progress.attempts
         {
+            if let Some(failed) = error.filter(|failed| failed.pause != RetryPause::Growing) {
+                // The server counts from its answer.
+                (attempts.pause, attempts.last_ms) = (failed.pause, now_ms);
+            }
             let has_expired = now_ms - attempts.first_ms >= FAILING_MS_MAX;
             let told = match error {
                 None => Some(attempts.last_total),
@@ -220,7 +225,7 @@ impl RecipientQueue {
                     .postponed
                     .retain(|line| !message.listed.contains(line));
             }
-            progress.error = error.map(str::to_owned);
+            progress.error = error.map(|failed| failed.cause.clone());
         }
         let lacked = self
             .recipients

@@ -24,6 +24,7 @@ use super::channels::count;
 use super::pending::in_order;
 use super::queue::DueMessage;
 use super::recipient::RuleRecipient;
+use super::retry::FailedAttempt;
 use super::rule::AlertRule;
 use super::transport::RuleTransport;
 use crate::acknowledgements::AcknowledgementIndex;
@@ -33,7 +34,7 @@ use crate::saved::SavedSettings;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A message, with the cause if it has failed.
-type MessageResult = (DueMessage, Option<String>);
+type MessageResult = (DueMessage, Option<FailedAttempt>);
 
 /// A tenant that this node does not know yet must not lose the alerts that wait.
 pub(super) fn is_switched_on(rule: &SavedSettings<AlertRule>, accounts: &ClusterAccounts) -> bool {
@@ -100,11 +101,14 @@ async fn send(
     due: DueMessage,
 ) -> MessageResult {
     let sent = transport.send(node, &rule, &due).await;
-    let error = sent.err().map(|error| error.to_string());
-    if let Some(error) = &error {
+    let error = sent.err().map(|error| FailedAttempt {
+        cause: error.to_string(),
+        pause: transport.pause_after(&error),
+    });
+    if let Some(failed) = &error {
         tracing::warn!(
             rule = rule.id,
-            error,
+            error = failed.cause,
             "A message about alerts was not delivered"
         );
     }
@@ -131,7 +135,7 @@ impl BacklogStep {
     ) -> Self {
         let stored = RuleBacklog::<CRITICAL>::of(records, &rule);
         let (mut backlog, now_ms) = (RuleBacklog::clone(&stored), wall_ms());
-        let record = |(due, error): &MessageResult| backlog.record(due, error.as_deref(), now_ms);
+        let record = |(due, error): &MessageResult| backlog.record(due, error.as_ref(), now_ms);
         let result_names = results.iter().map(record).collect();
         let acknowledged = LazyCell::new(|| AcknowledgementIndex::of(records.list()));
         let batches = records.list();

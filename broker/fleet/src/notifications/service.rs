@@ -9,6 +9,7 @@ use meridian_sinks::http::{
 };
 use ureq::http::StatusCode;
 
+use super::retry::RetryPause;
 use super::template::BodyTemplate;
 
 /// The dashboard waits longer for the result of a test than this time limit.
@@ -19,6 +20,8 @@ const LIMITS: HttpClientLimits = HttpClientLimits {
 };
 /// A word of the request of this length may be a secret.
 const SECRET_BYTES_MIN: usize = 8;
+const TEMPORARY_REFUSALS: [StatusCode; 2] =
+    [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
 
 /// `[notifications.services.NAME]`
 #[derive(Debug)]
@@ -39,7 +42,11 @@ pub enum MessageServiceError {
     Request(#[from] HttpSendError),
     /// `text` is the body of the answer, without secrets.
     #[error("answered {status}{}", reason(.text))]
-    Refused { status: StatusCode, text: String },
+    Refused {
+        status: StatusCode,
+        text: String,
+        pause: RetryPause,
+    },
 }
 
 impl MessageService {
@@ -54,8 +61,7 @@ impl MessageService {
         subject: &str,
         text: &str,
     ) -> Result<(), MessageServiceError> {
-        let (subject, text) = (without_markup(subject), without_markup(text));
-        let body = self.body.expose().fill(to, &subject, &text);
+        let body = self.body.expose().fill(to, subject, text);
         let (target, content_type) = (self.target.expose(), self.body.expose().content_type());
         let mut request = OutgoingRequest::post(target.url(), content_type, body)
             .read_body_if(|status| !status.is_success());
@@ -67,10 +73,19 @@ impl MessageService {
         if status.is_success() {
             return Ok(());
         }
+        let is_temporary = status.is_server_error() || TEMPORARY_REFUSALS.contains(&status);
+        let pause = match answer.retry_after() {
+            asked if asked.is_zero() && !is_temporary => RetryPause::Refused,
+            asked => RetryPause::at_least(asked),
+        };
         // An incomplete text is left out: it could end within a secret, which would stay visible.
         let text = answer.into_body().unwrap_or_default();
         let text = self.without_secrets(&String::from_utf8_lossy(&text));
-        Err(MessageServiceError::Refused { status, text })
+        Err(MessageServiceError::Refused {
+            status,
+            text,
+            pause,
+        })
     }
 
     /// Users read the answer, and servers repeat parts of a request in their errors.
@@ -87,8 +102,20 @@ impl MessageService {
     }
 }
 
-/// Devices choose their names and alarms. Chat services would read `<…>` as a link, and `@all` as a
-/// call of all members.
-fn without_markup(text: &str) -> String {
-    text.replace('<', "‹").replace('>', "›").replace('@', "＠")
+/// Devices choose their names and alarms. Chat services would read `<…>` and `[…](…)` as links, and
+/// `@all` as a call of all members. The dashboard's link keeps the brackets of an IPv6 address.
+pub(super) fn without_markup(text: &str, dashboard_url: Option<&str>) -> String {
+    let similar = |character| match character {
+        '<' => '‹',
+        '>' => '›',
+        '[' => '［',
+        ']' => '］',
+        '@' => '＠',
+        other => other,
+    };
+    let plain = |text: &str| text.chars().map(similar).collect::<String>();
+    match dashboard_url.map(|url| format!("{url}/")) {
+        Some(link) => plain(text).replace(&plain(&link), &link),
+        None => plain(text),
+    }
 }

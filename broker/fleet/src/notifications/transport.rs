@@ -3,6 +3,7 @@
 use meridian_node::node::Node;
 
 use super::queue::DueMessage;
+use super::retry::RetryPause;
 use super::rule::AlertRule;
 use crate::saved::SavedSettings;
 
@@ -19,4 +20,9 @@ pub trait RuleTransport: Send + Sync + 'static {
         rule: &SavedSettings<AlertRule>,
         due: &DueMessage,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// The pause before a message that has failed with this error is tried again.
+    fn pause_after(&self, _error: &Self::Error) -> RetryPause {
+        RetryPause::Growing
+    }
 }

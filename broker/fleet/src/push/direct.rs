@@ -21,9 +21,12 @@ const MESSAGE_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 pub enum BrowserError {
     #[error("the user has switched on notifications in no browser")]
     NoBrowser,
-    /// The push service was not reached, or has refused the message.
+    /// The push service was not reached, or wants the message after the time that it has `asked`.
     #[error("{reason}")]
-    NotAccepted { reason: String },
+    Later { reason: String, asked: Duration },
+    /// The push service never accepts the message.
+    #[error("{reason}")]
+    Refused { reason: String },
     #[error("the browser has unsubscribed")]
     Unsubscribed,
     /// The browser has unsubscribed, and its subscription is still stored.
@@ -75,8 +78,14 @@ impl UserBrowsers {
         if !browsers.iter().any(is_subscribed) {
             return Err(BrowserError::NoBrowser);
         }
-        let results = futures::future::join_all(sends).await;
-        results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+        let results = futures::future::join_all(sends).await.into_iter();
+        // One browser suffices, so the result with the best prospect counts.
+        let best = results.min_by_key(|result| match result {
+            Ok(()) => 0,
+            Err(BrowserError::Later { .. }) => 1,
+            Err(_) => 2,
+        });
+        best.unwrap_or(Ok(()))
     }
 
     async fn send_to(
@@ -87,9 +96,8 @@ impl UserBrowsers {
     ) -> Result<(), BrowserError> {
         match self.0.send(browser, &text, MESSAGE_LIFETIME).await {
             PushResponse::Sent => Ok(()),
-            PushResponse::Later(reason, _) | PushResponse::Refused(reason) => {
-                Err(BrowserError::NotAccepted { reason })
-            }
+            PushResponse::Later(reason, asked) => Err(BrowserError::Later { reason, asked }),
+            PushResponse::Refused(reason) => Err(BrowserError::Refused { reason }),
             PushResponse::Gone => {
                 remove(node, browser).await?;
                 Err(BrowserError::Unsubscribed)

@@ -3,6 +3,7 @@
 //! A browser binds its subscription to this key. So all nodes use the same one, and with another
 //! key every browser has to subscribe again.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,7 @@ use openssl::bn::{BigNum, BigNumContext};
 use openssl::ec::{EcGroup, EcPoint, PointConversionForm};
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;
+use parking_lot::Mutex;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
@@ -22,12 +24,18 @@ use ureq::http::Uri;
 const KEY_BYTES: usize = 32;
 /// How long a token is valid, seconds. At most a day is allowed (RFC 8292 §2).
 const TOKEN_S: u64 = 12 * 3600;
+/// How long a token is used, seconds. Apple wants a new one at most once an hour.
+const TOKEN_USE_S: u64 = 3 * 3600;
+/// Origins whose tokens are kept. A further one gets a new token for each message.
+const ORIGINS_MAX: usize = 1000;
 
 /// See the module.
 pub struct PushKey {
     pair: EcdsaKeyPair,
     /// The public key, as browsers take it.
     public: String,
+    /// By origin, the header with its token, and the time of the signature.
+    headers: Mutex<HashMap<String, (String, u64)>>,
 }
 
 /// Why a file gives no key.
@@ -82,6 +90,7 @@ impl PushKey {
         Some(PushKey {
             pair: pair.ok()?,
             public: URL_SAFE_NO_PAD.encode(public),
+            headers: Mutex::default(),
         })
     }
 
@@ -97,9 +106,24 @@ impl PushKey {
         let authority = endpoint
             .authority()
             .map_or("", |authority| authority.as_str());
-        let claims = json!({
-            "aud": format!("{scheme}://{authority}"), "exp": now_s + TOKEN_S, "sub": contact,
-        });
+        let origin = format!("{scheme}://{authority}");
+        let is_fresh = |signed_s: u64| now_s.abs_diff(signed_s) < TOKEN_USE_S;
+        let mut headers = self.headers.lock();
+        if let Some((header, signed_s)) = headers.get(&origin)
+            && is_fresh(*signed_s)
+        {
+            return header.clone();
+        }
+        let header = self.sign(&origin, contact, now_s);
+        headers.retain(|_, (_, signed_s)| is_fresh(*signed_s));
+        if headers.len() < ORIGINS_MAX {
+            headers.insert(origin, (header.clone(), now_s));
+        }
+        header
+    }
+
+    fn sign(&self, origin: &str, contact: &str, now_s: u64) -> String {
+        let claims = json!({ "aud": origin, "exp": now_s + TOKEN_S, "sub": contact });
         let header = json!({ "typ": "JWT", "alg": "ES256" });
         let [header, claims] =
             [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
@@ -124,6 +148,16 @@ fn public_key(private: &[u8]) -> Result<Vec<u8>, ErrorStack> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_origin_keeps_its_token_for_some_hours() {
+        let key = PushKey::new(&[7; KEY_BYTES]).unwrap();
+        let header = |url, now_s| key.authorization(&Uri::from_static(url), "mailto:a@b", now_s);
+        let first = header("https://a.example/1", 0);
+        assert_ne!(first, header("https://b.example/1", 0));
+        assert_eq!(first, header("https://a.example/2", 3600));
+        assert_ne!(first, header("https://a.example/1", TOKEN_USE_S));
+    }
 
     /// The keys are those of RFC 8291, appendix A.
     #[test]

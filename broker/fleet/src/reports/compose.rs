@@ -19,7 +19,8 @@ use super::rows::{FleetReport, VehicleReport};
 use super::schedule::{ReportPeriod, ReportSchedule};
 use super::tables::ReportTable;
 use crate::notifications::{
-    ChannelError, Channels, MessageLanguage, OutgoingMail, VehicleChoice, Wording,
+    ChannelError, Channels, MailLane, MessageLanguage, OutgoingMail, RetryPause, VehicleChoice,
+    Wording,
 };
 use crate::saved::SavedKind as _;
 
@@ -45,14 +46,24 @@ pub(super) enum ReportMailError<'a> {
     NotSent(ChannelError),
 }
 
+impl ReportMailError<'_> {
+    /// Whether the server will refuse the same mail again.
+    pub(super) fn is_permanent(&self) -> bool {
+        matches!(self, Self::NotSent(error) if error.pause() == RetryPause::Refused)
+    }
+}
+
 /// Sends the result of [`compose`] to one recipient.
 pub(super) async fn send<'a>(
     channels: &Channels,
+    tenant: Option<&str>,
     mail: &'a Result<OutgoingMail, ComposeError>,
     to: &str,
 ) -> Result<(), ReportMailError<'a>> {
     let mail = mail.as_ref().map_err(ReportMailError::NotMade)?;
-    let sent = channels.send_mail(to, mail).await;
+    let sent = channels
+        .send_mail(MailLane::new(tenant, false), to, mail)
+        .await;
     sent.map_err(ReportMailError::NotSent)
 }
 

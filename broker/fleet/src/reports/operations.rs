@@ -63,7 +63,7 @@ pub async fn test_schedule(
         None => Err(ComposeError::InvalidClock),
     };
     let sends = schedule.recipients.iter().map(|to| async move {
-        let sent = send(channels, mail, to).await;
+        let sent = send(channels, saved.tenant(), mail, to).await;
         TestMessage::new(scope, RuleRecipient::by_mail(to), sent.err())
     });
     futures::future::join_all(sends).await

@@ -31,7 +31,7 @@ pub struct ReportSchedule {
     /// Time zone of the days and of all times, such as `Europe/Helsinki`.
     pub(super) time_zone: String,
     /// From 1 to 20 mail addresses.
-    pub(super) recipients: Vec<String>,
+    pub recipients: Vec<String>,
     /// Patterns of the ids or names of vehicles, regardless of case: `*` matches any characters.
     pub(super) devices: Vec<String>,
     /// Groups of vehicles.

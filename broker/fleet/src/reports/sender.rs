@@ -15,7 +15,7 @@ use meridian_cluster::table::{Records, delete_entry, put_entry};
 use meridian_node::node::Node;
 use meridian_shard::{MetaState, log};
 
-use super::compose::{compose, send};
+use super::compose::{ReportMailError, compose, send};
 use super::schedule::ReportSchedule;
 use super::sent::SentReports;
 use crate::notifications::{Channels, FailureReports, OutgoingMail, count};
@@ -108,8 +108,9 @@ impl ReportSender {
             let mail = compose(&self.node, &saved.settings, period).await;
             let mail = mail.map(|mail| OutgoingMail { identity, ..mail });
             for to in recipients {
-                let result = send(&self.channels, &mail, &to).await;
+                let result = send(&self.channels, saved.tenant(), &mail, &to).await;
                 count("report", if result.is_ok() { "sent" } else { "failed" });
+                let is_refused = result.as_ref().is_err_and(ReportMailError::is_permanent);
                 let error = result.err().map(|error| error.to_string());
                 if let Some(error) = &error {
                     tracing::warn!(schedule = saved.id, error, "A report was not delivered");
@@ -120,7 +121,12 @@ impl ReportSender {
                         sent.add(&to, period);
                         (sent.errors).retain(|known, _| *known != to || failed.contains(&to));
                     }
-                    Some(error) => drop(sent.errors.insert(to.clone(), error.clone())),
+                    Some(error) => {
+                        sent.errors.insert(to.clone(), error.clone());
+                        if is_refused {
+                            sent.refused_ms.insert(to.clone(), wall_ms());
+                        }
+                    }
                 };
                 change(lead, saved, record).await?;
             }

@@ -10,7 +10,7 @@ use meridian_shard::history::HOUR_MS;
 use serde::{Deserialize, Serialize};
 
 use super::schedule::{PERIODS_MAX, ReportPeriod, ReportSchedule};
-use crate::notifications::{DeliveryFailure, RuleRecipient, retry_delay_ms};
+use crate::notifications::{DeliveryFailure, REFUSED_PAUSE_MS, RuleRecipient, retry_delay_ms};
 use crate::saved::SavedSettings;
 
 /// After so many failed rounds, there is one an hour: each reads the history of the whole fleet.
@@ -26,6 +26,9 @@ pub(super) struct SentReports {
     periods: BTreeMap<String, Vec<String>>,
     /// By recipient, the cause of the failure of its last mail.
     pub(super) errors: BTreeMap<String, String>,
+    /// By recipient, the time of the last permanent refusal.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) refused_ms: BTreeMap<String, i64>,
     /// Rounds since the last one without a failure, and the time of the last of them.
     pub(super) attempts: u32,
     pub(super) attempt_ms: i64,
@@ -51,6 +54,7 @@ impl SentReports {
         let recipients = &schedule.settings.recipients;
         sent.periods.retain(|to, _| recipients.contains(to));
         sent.errors.retain(|to, _| recipients.contains(to));
+        sent.refused_ms.retain(|to, _| sent.errors.contains_key(to));
         sent
     }
 
@@ -80,6 +84,9 @@ impl SentReports {
             lacking.retain(|to| {
                 !(self.periods.get(to)).is_some_and(|got| got.contains(&period.name()))
             });
+            let holds_back =
+                |ms: &i64| period.due_ms <= *ms && (now_ms - ms).abs() < REFUSED_PAUSE_MS;
+            lacking.retain(|to| !self.refused_ms.get(to).is_some_and(holds_back));
             due.extend((!lacking.is_empty()).then_some((period, lacking)));
         }
         // A new report does not wait because of an earlier failure.

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::super::quiet::QuietHours;
 use super::super::recipient::Channel;
+use super::super::retry::RetryPause;
 use super::super::rule::Escalation;
 use super::super::summary::{CriticalDetails, count_of};
 use super::*;
@@ -19,6 +20,7 @@ struct Scene<const CRITICAL: bool> {
     unreachable: &'static str,
     /// Each server refuses a message that names one of these devices.
     refused: &'static [&'static str],
+    pause: RetryPause,
 }
 
 fn scene(recipients: &[&str]) -> Scene<false> {
@@ -40,6 +42,7 @@ fn scene_of<const CRITICAL: bool>(recipients: &[&str]) -> Scene<CRITICAL> {
         acknowledged: Vec::new(),
         unreachable: "",
         refused: &[],
+        pause: RetryPause::Growing,
     }
 }
 
@@ -101,8 +104,11 @@ impl<const CRITICAL: bool> Scene<CRITICAL> {
             let is_refused = lines
                 .iter()
                 .any(|line| self.refused.contains(&&*line.device));
-            let error = (to == self.unreachable || is_refused).then_some("down");
-            self.backlog.record(&message, error, 1000 * now_s);
+            let error = (to == self.unreachable || is_refused).then(|| FailedAttempt {
+                cause: "down".to_owned(),
+                pause: self.pause,
+            });
+            self.backlog.record(&message, error.as_ref(), 1000 * now_s);
             attempts.push(format!("{to} {}", message.count));
             self.delivered.extend(error.is_none().then_some(message));
         }
@@ -351,4 +357,39 @@ fn an_erasure_during_a_message_removes_only_the_alerts_of_its_device() {
     scene.backlog.record(&under_way[0], None, 2000);
     assert_eq!(scene.at(400, 0..0), "desk 3, chief 2");
     assert_eq!(scene.named("desk"), [(0, 3)].into());
+}
+
+/// The seconds of the attempts to send one alert, within 70 minutes.
+fn times_of_attempts<const CRITICAL: bool>(pause: RetryPause) -> Vec<i64> {
+    let mut scene = scene_of::<CRITICAL>(&["desk"]);
+    (scene.unreachable, scene.pause) = ("desk", pause);
+    let is_attempt = |now_s: &i64| {
+        let attempts = scene.at(*now_s, 0..1);
+        assert_eq!(scene.backlog.failures().len(), 1, "a pause is a problem");
+        !attempts.is_empty()
+    };
+    (0..4200).filter(is_attempt).collect()
+}
+
+#[test]
+fn the_answer_of_the_server_decides_the_pause() {
+    let (asked, refused) = (RetryPause::Asked { ms: 2_000_000 }, RetryPause::Refused);
+    assert_eq!(times_of_attempts::<false>(asked), [0, 2000, 4000]);
+    assert_eq!(times_of_attempts::<true>(asked), [0, 2000, 4000]);
+    assert_eq!(times_of_attempts::<false>(refused), [0, 3600]);
+    assert_eq!(
+        times_of_attempts::<true>(refused),
+        [0, 5, 15, 20, 30, 50, 90, 170, 330, 3930]
+    );
+}
+
+#[test]
+fn a_new_critical_alert_does_not_wait_for_the_hour_of_a_refused_one() {
+    let mut scene = scene_of::<true>(&["desk"]);
+    (scene.refused, scene.pause) = (&["0"], RetryPause::Refused);
+    for now_s in 0..1000 {
+        scene.at(now_s, 0..1);
+    }
+    scene.at(1000, 1..2);
+    assert_eq!(scene.named("desk"), BTreeMap::from([(1, 1)]));
 }
