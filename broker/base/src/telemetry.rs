@@ -81,7 +81,10 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_handshakes_failed_total", MetricKind::Counter, "Handshakes of TLS and WebSocket, and PROXY headers, that failed or timed out."),
     ("meridian_history_archived_bytes", MetricKind::Gauge, "Size of the tracks that a shard has moved to the archive, before compression, on its leader, by shard."),
     ("meridian_history_bytes", MetricKind::Gauge, "Size of the history of a shard on each node, before compression, on its leader, by shard."),
+    ("meridian_history_copied_bytes_total", MetricKind::Counter, "Bytes of the history that this node has copied from other replicas after snapshots."),
     ("meridian_history_days_dropped_total", MetricKind::Counter, "Days of a shard's history that were deleted before history.keep, because of history.max_bytes."),
+    ("meridian_history_days_lacking", MetricKind::Gauge, "Days of the history that the replica of this node has yet to copy, by shard."),
+    ("meridian_history_days_lost_total", MetricKind::Counter, "Days of a shard's history that were given up, because no replica had them any more."),
     ("meridian_http_ingest_requests_total", MetricKind::Counter, "Requests of devices over HTTP, by protocol (gps, publish, osmand, owntracks, traccar, overland, opengts, homeassistant or unknown) and status."),
     ("meridian_limit_refusals_total", MetricKind::Counter, "Refusals of clients and of their actions by a limit, by its key in [limits]. Each has a line in the log, unless many others were logged a moment ago."),
     ("meridian_log_lines_dropped_total", MetricKind::Counter, "Log lines that were dropped, because standard error was blocked or could not be written."),
@@ -213,6 +216,7 @@ fn begin_at_zero() {
         metrics::counter!("meridian_repairs_total", "result" => result).increment(0);
     }
     metrics::counter!("meridian_history_days_dropped_total").increment(0);
+    metrics::counter!("meridian_history_days_lost_total").increment(0);
 }
 
 /// The same for the counters of a sink.

@@ -39,7 +39,8 @@ keys! {
         /// Tell MQTT 5 clients the node that leads their shard, and at a shutdown the other nodes,
         /// if those advertise an address for the client's kind of listener.
         server_reference: bool = Key::boolean().or(true),
-        /// How often the replicas are compared. Each comparison reads all data of a node once.
+        /// How often the replicas are compared. Each comparison reads the states of a node, the
+        /// newest day of each history, and one in 28 of the other days.
         verify: Option<Duration> = Key::measured_or_off(&DURATION, SECOND..=30 * DAY).or("6h"),
         /// How often one replica or leadership may move from a busy node to an idle one, if some
         /// node has the role `share`. Give all nodes the same value.

@@ -123,6 +123,9 @@ impl Replicas {
         )));
         let history = Arc::clone(&self.history).run(index, stopped.clone());
         tasks.push(runtime::spawn_vital(history));
+        let (backend, problems) = (Arc::clone(&self.backend), self.problems.clone());
+        let days = Arc::clone(&self.history).copy_days(index, backend, problems);
+        tasks.push(runtime::spawn_vital(days));
         tasks.push(runtime::spawn_vital(run_settings(
             Arc::clone(&self.tracking),
             (Arc::clone(&self.meta), self.meta_changed.subscribe()),

@@ -102,6 +102,10 @@ pub(crate) async fn ask<Q: ShardQuery>(
             return Box::pin(ask_source(node, shard, query)).await.map(Ok);
         }
         match ask_own_replica(node, shard, query).await {
+            // Another replica has the days of the history that this one has yet to copy.
+            Err(AnswerError::Replacing) if !shard.lacking_days().is_empty() => {
+                Box::pin(ask_source(node, shard, query)).await.map(Ok)
+            }
             // The next attempt asks another node.
             Err(error) if !shard.has_replica() => Err(error.to_string()),
             answer => Ok(answer.map_err(QueryFailure::Here)),
@@ -192,7 +196,7 @@ async fn ask_source<Q: ShardQuery>(
     shard: &Shard,
     query: &Q,
 ) -> Result<Q::Answer, String> {
-    let source = shard.remote.source().ok_or("no leader is known")?;
+    let source = shard.source().ok_or("no leader is known")?;
     let fences_revision = shard.outline().fences_revision();
     let query = v1::ApiQuery {
         query: query.encode_to_vec().into(),

@@ -163,3 +163,6 @@ fn unchanged_rows<'a>(
     })?;
     Ok(rows)
 }
+
+#[cfg(test)]
+mod tests;

@@ -264,12 +264,26 @@ impl StateReader {
     /// If the store cannot be read.
     #[must_use]
     pub fn lacking_sections(&self) -> Vec<Vec<u8>> {
+        self.sections_with(GAP)
+    }
+
+    /// Whether the state has sections.
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    #[must_use]
+    pub fn has_sections(&self) -> bool {
+        !self.sections_with(SECTION).is_empty()
+    }
+
+    /// The prefixes of the sections that have a record of this kind.
+    fn sections_with(&self, kind: &[u8]) -> Vec<Vec<u8>> {
         let ReadsFrom::Engine(EngineReader { inner, group }) = &self.0 else {
             return Vec::new();
         };
-        let gaps = inner.read_state(group, |state| state.records::<v1::SectionGap>(GAP));
-        let gaps = gaps.unwrap_or_else(|error| panic!("{error}"));
-        gaps.into_keys().collect()
+        let records = inner.read_state(group, |state| state.records::<()>(kind));
+        let records = records.unwrap_or_else(|error| panic!("{error}"));
+        records.into_keys().collect()
     }
 
     /// Watches whether a snapshot is replacing the state. `None` for a stand-in, which does that

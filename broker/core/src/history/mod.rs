@@ -5,8 +5,11 @@
 //! new leader goes on without knowing what the old one was doing.
 
 mod closing;
+mod day_copy;
 mod import;
+mod lacking_days;
 mod own_rows;
+mod present_rows;
 mod reading;
 mod remote_rows;
 mod repairs;
@@ -23,6 +26,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::router::ShardIndex;
 use crate::shards::{Shard, Shards};
+pub use lacking_days::have_all_days;
 use own_rows::AskRows;
 pub use own_rows::{SharedChunks, read_stored};
 pub use reading::HistoryError;
@@ -42,12 +46,15 @@ pub struct HistoryKeeper {
     bytes_max: u64,
     /// One shard calculates at a time, so that clients have the other cores.
     turn: Semaphore,
+    /// One shard writes a copied page at a time, for the same reason.
+    copy_turn: Semaphore,
     /// Set if the node has a folder for the archive.
     pub archive: Arc<OnceLock<SharedChunks>>,
 }
 
 impl HistoryKeeper {
     pub fn new(shards: Arc<Shards>, meta: Arc<Mutex<MetaState>>, bytes_max: u64) -> Self {
+        shards.questions.register(lacking_days::AskLackingDays);
         let archive = Arc::default();
         shards.questions.register(AskRows(Arc::clone(&archive)));
         HistoryKeeper {
@@ -55,6 +62,7 @@ impl HistoryKeeper {
             meta,
             bytes_max,
             turn: Semaphore::new(1),
+            copy_turn: Semaphore::new(1),
             archive,
         }
     }
@@ -104,6 +112,8 @@ impl HistoryKeeper {
                     closing::run(&self, shard),
                     retention::run(&self, shard),
                     import::run(shard),
+                    lacking_days::begin_versions(&self.shards, shard),
+                    lacking_days::delete_lost(shard),
                 )
             };
             tokio::select! {

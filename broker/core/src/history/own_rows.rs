@@ -10,7 +10,9 @@ use meridian_base::runtime;
 use meridian_proto::cluster::v1::{self, history_page::KeyAndValue};
 use meridian_shard::history::{ArchivedRows, ChunkSource, ShardRows};
 use meridian_shard::{Rows, ShardState, log};
+use tokio::sync::watch;
 
+use super::present_rows::{AbsentRows, PresentRows};
 use crate::shards::{Question, Shard, Shards, StateSource};
 
 /// How long the store may take to get what the state has. It needs milliseconds, unless a snapshot
@@ -33,31 +35,60 @@ impl ChunkSource for NoArchive {
     }
 }
 
+/// A replica at the beginning of a read.
+pub(super) struct StoredReplica {
+    /// The beginnings of the keys of the days that it has yet to copy.
+    pub(super) lacking: Vec<Vec<u8>>,
+    /// They change when the replica goes, or when a snapshot replaces it.
+    watched: Vec<watch::Receiver<bool>>,
+}
+
+impl StoredReplica {
+    /// False if rows may have been deleted before they were read.
+    pub(super) fn has_stayed(&self) -> bool {
+        (self.watched.iter()).all(|watched| matches!(watched.has_changed(), Ok(false)))
+    }
+}
+
 /// Waits until the store of a shard has all that its state has. `None` if that takes too long, or
 /// if this node uses no replica.
-pub(super) async fn stored(shard: &Shard, begun: Instant) -> Option<()> {
+pub(super) async fn stored(shard: &Shard, begun: Instant) -> Option<StoredReplica> {
+    let (usage, mut replacement) = (shard.watch_replica(), shard.reader.watch_replacement());
     let applied = shard.replica()?.progress();
-    let is_stored =
-        || ShardState::progress_in(&StateSource(&shard.reader)) >= applied || shard.is_removed();
+    let is_stored = || {
+        let is_replacing =
+            (replacement.as_mut()).is_some_and(|watched| *watched.borrow_and_update());
+        !is_replacing && ShardState::progress_in(&StateSource(&shard.reader)) >= applied
+            || shard.is_removed()
+    };
     let stored = runtime::poll_until(begun + STORE_TIMEOUT, Duration::from_millis(1), is_stored);
-    stored.await.then_some(())
+    stored.await.then(|| StoredReplica {
+        lacking: shard.reader.lacking_sections(),
+        watched: replacement.into_iter().chain([usage]).collect(),
+    })
 }
 
 /// Calls `read` with the rows of one shard, without those of its archive. `None` while a snapshot
-/// replaces them, and unless this node uses its replica for the whole time.
+/// replaces them, if `read` needs a day that is not copied yet, and unless this node uses its
+/// replica for the whole time.
 pub async fn read_stored<T: Send + 'static>(
     shard: &Shard,
     read: impl FnOnce(ShardRows<'_>) -> T + Send + 'static,
 ) -> Option<T> {
-    let replica = shard.watch_replica();
-    stored(shard, runtime::now()).await?;
+    let replica = stored(shard, runtime::now()).await?;
     let (name, reader) = (shard.name.clone(), shard.reader.clone());
     let read = move || {
-        let (name, rows) = (&name, &StateSource(&reader));
-        read(ShardRows { name, rows })
+        let (own, other) = (StateSource(&reader), AbsentRows::default());
+        let (name, lacking) = (&name, &replica.lacking);
+        let rows = &PresentRows {
+            own,
+            lacking,
+            other,
+        };
+        let result = read(ShardRows { name, rows });
+        (replica.has_stayed() && !rows.other.were_read.get()).then_some(result)
     };
-    let result = runtime::blocking(read).await;
-    matches!(replica.has_changed(), Ok(false)).then_some(result)
+    runtime::blocking(read).await
 }
 
 /// The question for rows of the history. It has the archive of this node, if there is one.
@@ -95,7 +126,7 @@ impl Question for AskRows {
             })
         });
         Ok(v1::HistoryPages {
-            pages: read.await.ok_or("it is replacing the shard")??,
+            pages: read.await.ok_or("it is copying the shard")??,
             applied_index: shard.newest_shown_index(),
         })
     }

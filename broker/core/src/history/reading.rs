@@ -8,7 +8,8 @@ use meridian_base::runtime;
 use meridian_shard::Rows;
 use meridian_shard::history::{ArchivedRows, HistoryReader, ShardRows};
 
-use super::own_rows::{AskRows, SharedChunks, stored};
+use super::own_rows::{AskRows, SharedChunks, StoredReplica, stored};
+use super::present_rows::PresentRows;
 use super::remote_rows::{self, ReadPurpose, RemoteHistory};
 use crate::router::ShardIndex;
 use crate::shards::{Shards, StateSource};
@@ -29,8 +30,9 @@ pub enum HistoryError {
 /// The shards of one read.
 struct HistoryParts {
     shards: Arc<Shards>,
-    /// Each shard, with its place among the remote ones if this node has no replica of it.
-    places: Vec<(ShardIndex, Option<usize>)>,
+    /// Each shard, with its replica on this node, and its place among the remote ones if some of
+    /// its rows are not here.
+    places: Vec<(ShardIndex, Option<StoredReplica>, Option<usize>)>,
     chunks: SharedChunks,
 }
 
@@ -40,15 +42,27 @@ impl HistoryParts {
         remote: Option<&RemoteHistory>,
         read: impl FnOnce(&HistoryReader<'_>) -> T,
     ) -> Result<T, HistoryError> {
-        let shards = self.places.iter().map(|(index, _)| self.shards.get(*index));
+        let shards = self
+            .places
+            .iter()
+            .map(|(index, ..)| self.shards.get(*index));
         let states: Vec<_> = (shards.clone())
             .map(|shard| StateSource(&shard.reader))
             .collect();
         let mut sources: Vec<Box<dyn Rows + '_>> = Vec::new();
-        for ((_, place), state) in self.places.iter().zip(&states) {
-            match remote.zip(*place) {
-                Some((remote, at)) => sources.push(Box::new(remote.rows(at))),
-                None => sources.push(Box::new(ArchivedRows::new(state, &*self.chunks))),
+        for ((_, replica, place), state) in self.places.iter().zip(&states) {
+            let own = ArchivedRows::new(state, &*self.chunks);
+            let other = remote.zip(*place).map(|(remote, at)| remote.rows(at));
+            match (replica, other) {
+                (_, None) => sources.push(Box::new(own)),
+                (None, Some(other)) => sources.push(Box::new(other)),
+                (Some(StoredReplica { lacking, .. }), Some(other)) => {
+                    sources.push(Box::new(PresentRows {
+                        own,
+                        lacking,
+                        other,
+                    }));
+                }
             }
         }
         let rows = shards.zip(&sources).map(|(shard, rows)| ShardRows {
@@ -57,6 +71,10 @@ impl HistoryParts {
         });
         let history = HistoryReader(rows.collect());
         let result = read(&history);
+        let mut replicas = self.places.iter().flat_map(|(_, replica, _)| replica);
+        if !replicas.all(StoredReplica::has_stayed) {
+            return Err(HistoryError::Replacing);
+        }
         match history.take_failure() {
             None => Ok(result),
             Some(_) if remote.is_some_and(RemoteHistory::has_silent_shard) => {
@@ -75,36 +93,29 @@ pub(super) async fn read_all<T: Send + 'static>(
     read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
 ) -> Result<T, HistoryError> {
     let begun = runtime::now();
-    let (mut places, mut replicas, mut remote) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut places, mut remote) = (Vec::new(), Vec::new());
     for shard in shards
         .iter()
         .filter(|shard| !left_out.contains(&shard.index))
     {
-        let replica = shard.watch_replica();
-        if shard.has_replica() {
-            stored(shard, begun).await.ok_or(HistoryError::Replacing)?;
-            places.push((shard.index, None));
-            replicas.push(replica);
-        } else {
-            places.push((shard.index, Some(remote.len())));
-            remote.push(shard);
-        }
+        let replica = match shard.has_replica() {
+            true => Some(stored(shard, begun).await.ok_or(HistoryError::Replacing)?),
+            false => None,
+        };
+        let needs_source = replica.as_ref().is_none_or(|own| !own.lacking.is_empty());
+        places.push((shard.index, replica, needs_source.then_some(remote.len())));
+        remote.extend(needs_source.then_some(shard));
     }
     let parts = HistoryParts {
         shards: Arc::clone(shards),
         places,
         chunks: question.chunks(),
     };
-    let result = if remote.is_empty() {
+    if remote.is_empty() {
         runtime::blocking(move || parts.read(None, read)).await
     } else {
         let read = move |remote: &RemoteHistory| parts.read(Some(remote), read);
         let result = remote_rows::read((&**shards, &remote[..]), (question, purpose), read);
         result.await.map_err(HistoryError::Thread)?
-    };
-    // The rows of a replica that has gone meanwhile may have been deleted before they were read.
-    match (replicas.iter()).all(|replica| matches!(replica.has_changed(), Ok(false))) {
-        true => result,
-        false => Err(HistoryError::Replacing),
     }
 }

@@ -1,4 +1,4 @@
-//! The rows of the shards of which this node has no replica.
+//! The rows of the shards of which this node has no replica, or has yet to copy days.
 //!
 //! `own rows of a source ─► **remote rows** ─► reader`. The reader is synchronous. So it runs on a
 //! thread of its own, and the calling task asks the sources for it. A simulation stays
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::own_rows::AskRows;
-use crate::shards::{Respondent, Shard, Shards};
+use crate::shards::{Question as _, Respondent, Shard, Shards};
 
 /// Threads of readers. Further readers wait.
 const THREADS_MAX: usize = 256;
@@ -89,7 +89,16 @@ async fn ask_source(
         ReadPurpose::Calculation => Respondent::CurrentReplica,
     };
     let query = HistoryRowsQuery { ranges };
-    match shards.ask(shard, question, query, respondent).await {
+    let ask_member = || async {
+        let node = shard.source().ok_or("the shard has no other member")?;
+        shard.ask_node::<AskRows>(node, &query, respondent).await
+    };
+    // A replica of this node is not asked: it lacks the day.
+    let answer = match shard.has_replica() {
+        true => shard.retry_read(AskRows::TIMEOUT, ask_member).await,
+        false => shards.ask(shard, question, query.clone(), respondent).await,
+    };
+    match answer {
         Ok(answer) => {
             // A point leaves the state of its device for a row. The next source must have that row.
             shard.acknowledge(answer.applied_index);

@@ -88,6 +88,14 @@ impl Remote {
     pub fn avoid(&self, source: NodeId) {
         self.failures.lock().insert(source, runtime::now());
     }
+
+    /// Like [`Remote::source`], among `nodes`.
+    pub(crate) fn source_among(&self, nodes: &[NodeId]) -> Option<NodeId> {
+        let mut failures = self.failures.lock();
+        failures.retain(|_, failed| runtime::since(*failed) < FAILURE_LIFETIME);
+        let failed = |source: &NodeId| failures.get(source).copied();
+        nodes.iter().copied().min_by_key(failed)
+    }
 }
 
 #[cfg(test)]
