@@ -113,7 +113,7 @@ pub(super) fn read_sinks(
                 "the name must be at most 64 letters, digits, - and _".into(),
             );
         }
-        let mut section = Section {
+        let mut section = SinkSection {
             reader: &mut *reader,
             name: &name,
         };
@@ -194,12 +194,12 @@ fn topics_mistake(filter: &Filter, kind: &SinkKind) -> Option<(&'static str, Str
 }
 
 /// The section of one sink, while it is parsed.
-struct Section<'a> {
+struct SinkSection<'a> {
     reader: &'a mut SettingsReader,
     name: &'a str,
 }
 
-impl Section<'_> {
+impl SinkSection<'_> {
     fn file(&mut self) -> Option<SinkKind> {
         let key = self.key("path");
         if !self.reader.is_given(&key) {

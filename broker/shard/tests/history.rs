@@ -4,6 +4,7 @@ mod any_order;
 mod archive;
 mod cases;
 mod travel;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +77,19 @@ impl Fleet {
 
     fn apply(&mut self, at: usize, body: Body) -> Reply {
         let (Shard { state, store, .. }, mut effects) = (&mut self.shards[at], Vec::new());
-        let mut applied = state.apply(entry(self.now_ms, None, body), store, &mut effects);
+        let writes = &mut versions::DayWrites {
+            store,
+            outdated: Default::default(),
+        };
+        let mut applied = state.apply(entry(self.now_ms, None, body), writes, &mut effects);
+        if state.history_days().lack_versions() {
+            let body = Body::ChangeHistory(log::ChangeHistory {
+                begins_versions: true,
+                ..Default::default()
+            });
+            state.apply(entry(self.now_ms, None, body), writes, &mut effects);
+        }
+        assert_eq!(writes.outdated.first(), None, "a day has kept its version");
         self.events
             .extend(effects.into_iter().filter_map(|effect| match effect {
                 Effect::Event { event, .. } => event.body.clone(),

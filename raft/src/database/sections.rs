@@ -169,6 +169,16 @@ impl BatchChanges {
     }
 }
 
+/// False if a row of a state is about a section, and cannot be decoded.
+pub(crate) fn is_readable(key: &[u8], value: &[u8]) -> bool {
+    match key.get(..SECTION.len()) {
+        Some(SECTION) => v1::SectionRecord::decode(value).is_ok(),
+        Some(GAP) => v1::SectionGap::decode(value).is_ok(),
+        Some(JOURNAL_RANGE) => deleted_range(key).is_ok(),
+        _ => true,
+    }
+}
+
 /// The range in a key of the kind [`JOURNAL_RANGE`].
 pub(crate) fn deleted_range(key: &[u8]) -> io::Result<Range<&[u8]>> {
     let parts = key[JOURNAL_RANGE.len()..].split_last_chunk();

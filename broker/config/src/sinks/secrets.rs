@@ -3,10 +3,10 @@
 use meridian_sinks::ConfiguredSecret;
 use meridian_sinks::kafka::KafkaOptions;
 
-use super::Section;
+use super::SinkSection;
 use crate::secrets::read_secret;
 
-impl Section<'_> {
+impl SinkSection<'_> {
     /// Reads a secret from `key`, or from the file at `key` with the suffix `_file`.
     pub(super) fn secret(&mut self, key: &str, is_needed: bool) -> Option<ConfiguredSecret> {
         let path = self.path(&format!("{key}_file"));

@@ -2,9 +2,9 @@
 
 use meridian_sinks::kafka::{AwsKeys, ClientCredentials, TokenSource};
 
-use super::Section;
+use super::SinkSection;
 
-impl Section<'_> {
+impl SinkSection<'_> {
     /// `[sinks.NAME.oauth]`: an identity provider that issues access tokens for the brokers.
     pub(super) fn oauth(&mut self) -> Option<TokenSource> {
         let is_given = self.reader.has_section(&self.key("oauth"));

@@ -12,6 +12,7 @@ use prost::Message as _;
 
 use super::{CHUNK_BYTES, Received};
 use crate::database::STATE_COLUMNS;
+use crate::database::sections::is_readable;
 
 const MAGIC: &[u8; 8] = b"MRDNSNP1";
 /// Maximum size of a chunk. A chunk can hold one row as large as a message may be, plus its
@@ -210,6 +211,9 @@ impl SnapshotReader {
             if (rows.rows.iter()).any(|row| row.column as usize >= STATE_COLUMNS.len()) {
                 return Err(self.damaged("rows of an unknown kind"));
             }
+            if (rows.rows.iter()).any(|row| row.column == 0 && !is_readable(&row.key, &row.value)) {
+                return Err(self.damaged("an unreadable record of a section"));
+            }
             return Ok(Some(rows));
         }
         let mut checksum = [0; CHECKSUM_BYTES];
@@ -309,7 +313,12 @@ mod tests {
     #[test]
     fn a_received_snapshot_that_cannot_be_installed_is_refused_and_deleted() {
         let folder = tempfile::tempdir().expect("a folder");
-        for wrong in [rows(2, 0), vec![0xFF; 40]] {
+        let row = v1::SnapshotRow {
+            key: crate::database::keys::JOURNAL_RANGE.into(),
+            ..Default::default()
+        };
+        let range_without_ends = v1::SnapshotRows { rows: vec![row] }.encode_to_vec();
+        for wrong in [rows(2, 0), range_without_ends, vec![0xFF; 40]] {
             let refused = arrived(folder.path(), [rows(1, 1), wrong]);
             let refused = refused.expect_err("the checksum alone is right");
             assert_eq!(refused.kind(), io::ErrorKind::InvalidData);
