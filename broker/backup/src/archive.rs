@@ -5,7 +5,8 @@
 //! and `history/` the tracks of old days.
 
 use std::fmt;
-use std::io::Write;
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,9 +15,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use meridian_base::runtime;
-use meridian_raft::{ExportCheck, long_work};
+use meridian_raft::{ExportCheck, ExportRows, Restoration, long_work};
+use meridian_shard::META_GROUP;
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
+use tokio::runtime::Handle;
 
 use crate::archive_error::{ArchiveDamage, ArchiveError, BackupChoiceError, CopyError};
 use crate::cipher::Cipher;
@@ -37,6 +40,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const FIRST_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Gets the key and the value of a row.
+type VisitRow<'a> = &'a mut (dyn FnMut(&[u8], &[u8]) + Send);
 
 /// Where backups are kept.
 #[derive(Debug, Clone)]
@@ -384,23 +390,75 @@ impl Archive {
         Ok(())
     }
 
+    /// Adds a state or a day of a backup to `restoration`. A state comes before its days. Blocks,
+    /// so it must not be called from async code.
+    ///
+    /// # Errors
+    /// A chunk is missing or damaged, or the data directory fails.
+    pub fn restore_file(
+        &self,
+        runtime: &Handle,
+        file: &StoredFile,
+        restoration: &Restoration,
+    ) -> Result<(), CopyError> {
+        let Some(group) = file.content.group() else {
+            return Ok(());
+        };
+        let path = restoration.path().join("restored-file");
+        let failed = |error: io::Error| {
+            let message = format!("{} in {}: {error}", file.content, path.display());
+            CopyError::Output(io::Error::new(error.kind(), message))
+        };
+        runtime.block_on(self.copy(file, &mut File::create(&path).map_err(failed)?))?;
+        let added = match file.content {
+            FileContent::Day(_) => restoration.add_section(group, &path),
+            _ => restoration.add(group, &path),
+        };
+        added
+            .and_then(|()| std::fs::remove_file(&path))
+            .map_err(failed)
+    }
+
     /// Reads all files of a backup. Returns what is damaged.
     pub async fn verify(&self, manifest: &Manifest) -> Vec<String> {
         let mut damaged = Vec::new();
         for file in &manifest.files {
-            damaged.extend(self.verify_file(file).await);
+            damaged.extend(self.verify_file(file, None).await);
+        }
+        damaged
+    }
+
+    /// The same, and visits the key and the value of each row of the shards.
+    pub async fn verify_rows(&self, manifest: &Manifest, visit: VisitRow<'_>) -> Vec<String> {
+        let mut damaged = Vec::new();
+        for file in &manifest.files {
+            damaged.extend(match file.content.group() {
+                Some(META_GROUP) | None => self.verify_file(file, None).await,
+                Some(_) => self.verify_file(file, Some(&mut *visit)).await,
+            });
         }
         damaged
     }
 
     /// Reads one file of a backup. Returns what is damaged.
-    pub(crate) async fn verify_file(&self, file: &StoredFile) -> Vec<String> {
+    pub(crate) async fn verify_file(
+        &self,
+        file: &StoredFile,
+        mut visit: Option<VisitRow<'_>>,
+    ) -> Vec<String> {
         let mut damaged = Vec::new();
-        let mut check = ExportCheck::default();
+        let (mut check, mut rows) = (ExportCheck::default(), ExportRows::default());
         let mut contents = std::pin::pin!(self.contents(file));
         while let Some(content) = contents.next().await {
             match content {
-                Ok(content) => check.add(&content),
+                Ok(content) => {
+                    check.add(&content);
+                    if let Some(visit) = visit.as_mut().filter(|_| damaged.is_empty())
+                        && let Err(error) = rows.add(&content, *visit)
+                    {
+                        damaged.push(format!("{} cannot be decoded: {error}", file.content));
+                    }
+                }
                 Err(error) => {
                     damaged.push(format!("{error} (a part of {})", file.content));
                     // Each further chunk would take as long to fail.
@@ -410,8 +468,7 @@ impl Archive {
                 }
             }
         }
-        if damaged.is_empty() && matches!(file.content, FileContent::Group(_)) && !check.is_whole()
-        {
+        if damaged.is_empty() && file.content.group().is_some() && !check.is_whole() {
             damaged.push(format!("the parts of {} do not fit together", file.content));
         }
         damaged

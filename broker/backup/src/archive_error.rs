@@ -7,8 +7,9 @@ use meridian_sinks::SinkError;
 use tokio::task::JoinError;
 
 use crate::cipher::{BackupKeyError, EncryptionFailed};
-use crate::manifest::{self, ManifestDamage, time_text};
+use crate::manifest::{self, ManifestDamage};
 use crate::stream::FileContent;
+use crate::time_text::time_text;
 
 /// Why the folder cannot be opened, read or written. Its objects may be whole.
 #[derive(Debug, thiserror::Error)]

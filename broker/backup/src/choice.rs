@@ -4,12 +4,14 @@
 //! choice is automatic only if the folder has one cluster that no other has replaced.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use meridian_shard::META_GROUP;
 
 use crate::ancestry::{Backup, ClusterBackups};
 use crate::archive::{Archive, Listed};
 use crate::archive_error::BackupChoiceError;
+use crate::gaps::best_of;
 use crate::manifest::{Manifest, StoredFile};
 use crate::stream::{Ancestry, FileContent};
 
@@ -21,6 +23,8 @@ pub struct Chosen {
     pub is_named: bool,
     /// The time from which the copy of the log is needed, epoch milliseconds.
     pub log_from_ms: i64,
+    /// See [`Manifest::complete_ms`].
+    pub complete_ms: BTreeMap<String, i64>,
     /// That of the restored cluster.
     pub ancestry: Ancestry,
     /// The earlier backups of the same cluster with the same key, newest first.
@@ -44,6 +48,21 @@ pub async fn choose(
     backups.sort_by_key(|(_, manifest)| Reverse(manifest.taken_at.clone()));
     let is_cluster = |id: &str| backups.iter().any(|(_, of)| of.origin.cluster_id == id);
     let named = wanted.filter(|wanted| !is_cluster(wanted));
+    // A node that was cut off may have sent older data than an earlier backup has.
+    let is_outdated = |(_, of): &&Backup| {
+        backups.iter().any(|(_, other)| {
+            other.origin.cluster_id == of.origin.cluster_id
+                && of.is_behind(other, META_GROUP)
+                && other.taken_at < of.taken_at
+        })
+    };
+    let outdated = Vec::from_iter(
+        backups
+            .iter()
+            .filter(is_outdated)
+            .map(|(name, _)| name.clone()),
+    );
+    backups.retain(|(name, _)| !outdated.contains(name));
     // `find` explains an empty folder, and a damaged manifest, which may be the newest one.
     let name = match named.is_some() || backups.is_empty() || !unreadable.is_empty() {
         true => named,
@@ -69,6 +88,7 @@ pub async fn choose(
         name,
         is_named: named.is_some(),
         log_from_ms: manifest.begun_ms(),
+        complete_ms: manifest.complete_ms(),
         manifest,
         ancestry,
         older: backups,
@@ -132,8 +152,31 @@ impl Chosen {
             .to_owned()
     }
 
-    /// Replaces each damaged file by that of the newest older backup in which it is whole. Returns
-    /// a sentence about each.
+    /// Takes each shard with a gap from an older backup that has more of it. Returns a sentence
+    /// about each.
+    pub fn take_lacking_shards(&mut self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for group in self.manifest.gaps.clone().groups() {
+            let (best, from_ms) = best_of(group, &self.manifest, &self.older);
+            self.log_from_ms = self.log_from_ms.min(from_ms);
+            if let Some((name, older)) = best.filter(|_| group != META_GROUP) {
+                let taken_at = &older.taken_at;
+                sentences.push(format!(
+                    "Taking the data of {group} from {name}, of {taken_at}"
+                ));
+                self.manifest.take_group(group, older);
+            }
+        }
+        sentences
+    }
+
+    /// The same for days. It comes last, because a shard of another backup lacks other days.
+    pub fn take_lacking_days(&mut self) -> Vec<String> {
+        self.manifest.take_lacking_days(&self.older)
+    }
+
+    /// Replaces each damaged shard or file by that of the newest older backup in which it is whole.
+    /// Returns a sentence about each.
     ///
     /// # Errors
     /// A file has no replacement.
@@ -142,46 +185,73 @@ impl Chosen {
         archive: &Archive,
     ) -> Result<Vec<String>, BackupChoiceError> {
         let mut replaced = Vec::new();
-        for at in 0..self.manifest.files.len() {
-            let file = &self.manifest.files[at];
-            let Some(damage) = archive.verify_file(file).await.into_iter().next() else {
+        let contents = self.manifest.files.iter().map(|file| file.content.clone());
+        for content in Vec::from_iter(contents.filter(|of| !matches!(of, FileContent::Day(_)))) {
+            let Some(damage) = damage_in(archive, &self.manifest, &content).await else {
                 continue;
             };
-            let Some((older, whole)) = self.replacement(archive, &file.content).await else {
-                let content = file.content.clone();
+            let Some((name, older)) = self.replacement(archive, &content).await.cloned() else {
                 return Err(BackupChoiceError::NoReplacement { damage, content });
             };
-            let (name, manifest) = older;
-            let (content, taken_at) = (&file.content, &manifest.taken_at);
+            let taken_at = &older.taken_at;
             replaced.push(format!(
                 "{damage}\nTaking {content} from {name}, of {taken_at}"
             ));
-            let (begun_ms, whole) = (manifest.begun_ms(), whole.clone());
-            self.log_from_ms = self.log_from_ms.min(begun_ms);
-            self.manifest.files[at] = whole;
+            self.log_from_ms = self.log_from_ms.min(older.begun_ms());
+            if let Some(group) = content.group() {
+                self.manifest.take_group(group, &older);
+                self.complete_ms.insert(group.to_owned(), older.begun_ms());
+            } else {
+                self.manifest.files.retain(|file| file.content != content);
+                self.manifest
+                    .files
+                    .extend(parts_of(&older, &content).cloned());
+            }
         }
         Ok(replaced)
     }
 
-    async fn replacement(
-        &self,
-        archive: &Archive,
-        content: &FileContent,
-    ) -> Option<(&Backup, &StoredFile)> {
+    async fn replacement(&self, archive: &Archive, content: &FileContent) -> Option<&Backup> {
         // Shards refer to fences and regions that an older meta group lacks.
-        if matches!(content, FileContent::Group(group) if group == META_GROUP) {
+        if content.group() == Some(META_GROUP) {
             return None;
         }
         let groups = self.manifest.groups();
         // With other shards, a shard has other topics.
         for older in self.older.iter().filter(|(_, of)| of.groups() == groups) {
-            let file = older.1.files.iter().find(|file| file.content == *content);
-            if let Some(file) = file
-                && archive.verify_file(file).await.is_empty()
-            {
-                return Some((older, file));
+            let is_there = parts_of(&older.1, content).next().is_some();
+            if is_there && damage_in(archive, &older.1, content).await.is_none() {
+                return Some(older);
             }
         }
         None
     }
+}
+
+/// The file with this content, and the days that belong to it.
+fn parts_of<'a>(
+    manifest: &'a Manifest,
+    content: &FileContent,
+) -> impl Iterator<Item = &'a StoredFile> {
+    manifest
+        .files
+        .iter()
+        .filter(move |file| match content.group() {
+            Some(group) => file.content.group() == Some(group),
+            None => file.content == *content,
+        })
+}
+
+/// The first damage in [`parts_of`].
+async fn damage_in(
+    archive: &Archive,
+    manifest: &Manifest,
+    content: &FileContent,
+) -> Option<String> {
+    for file in parts_of(manifest, content) {
+        if let Some(damage) = archive.verify_file(file, None).await.into_iter().next() {
+            return Some(damage);
+        }
+    }
+    None
 }

@@ -18,8 +18,9 @@ use tokio::task::JoinSet;
 use crate::ancestry::Backup;
 use crate::archive::{Archive, Listed, newest};
 use crate::archive_error::ArchiveError;
+use crate::days::KnownDays;
 use crate::manifest::{Chunk, Manifest, StoredFile};
-use crate::stream::{FileContent, Frame, Note};
+use crate::stream::{FileContent, Frame, Note, ShardDay};
 
 /// Frames that may wait to be stored.
 pub const FRAMES_MAX: usize = 4;
@@ -67,6 +68,8 @@ pub struct Creation {
     base: Option<String>,
     /// Stored chunks, by their names.
     known: HashMap<String, Chunk>,
+    /// The days of `base` whose chunks are all stored.
+    days: HashMap<ShardDay, StoredFile>,
     /// The complete backups in the folder.
     backups: Vec<Backup>,
 }
@@ -77,6 +80,8 @@ pub struct Created {
     pub manifest: Manifest,
     /// The size of the chunks that earlier backups did not have.
     pub added_bytes: u64,
+    /// The size of the data that the nodes have read and sent.
+    pub read_bytes: u64,
 }
 
 impl Creation {
@@ -101,6 +106,7 @@ impl Creation {
             taken_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             base: None,
             known: HashMap::new(),
+            days: HashMap::new(),
             backups,
         };
         if !is_full {
@@ -139,14 +145,26 @@ impl Creation {
         if manifest.key.as_deref() != cipher.key_id() {
             return Ok(());
         }
-        for chunk in manifest.chunks() {
-            // One that is missing or cut off is stored again.
-            if sizes.get(&*chunk.object()) == Some(&cipher.stored_bytes(chunk.bytes)) {
-                self.known.insert(chunk.name.clone(), chunk.clone());
+        // A chunk that is missing or cut off is stored again.
+        let is_stored =
+            |chunk: &Chunk| sizes.get(&*chunk.object()) == Some(&cipher.stored_bytes(chunk.bytes));
+        for chunk in manifest.chunks().filter(|chunk| is_stored(chunk)) {
+            self.known.insert(chunk.name.clone(), chunk.clone());
+        }
+        for file in &manifest.files {
+            if let FileContent::Day(day) = &file.content
+                && file.chunks.iter().all(is_stored)
+            {
+                self.days.insert(day.clone(), file.clone());
             }
         }
         self.base = Some(name.clone());
         Ok(())
+    }
+
+    /// The days that the node need not send.
+    pub fn known_days(&self) -> KnownDays {
+        KnownDays::of(self.days.keys())
     }
 
     /// Stores what arrives.
@@ -172,8 +190,10 @@ impl Creation {
             archive: Arc::clone(&self.archive),
             of: name.clone(),
             known: self.known,
+            days: self.days,
             writes: JoinSet::new(),
             added_bytes: 0,
+            read_bytes: 0,
         };
         chunks.receive(&mut frames, &mut manifest).await?;
         while !chunks.writes.is_empty() {
@@ -187,11 +207,13 @@ impl Creation {
         {
             return Err(CreationError::BaseDeleted { base });
         }
+        manifest.choose_format();
         self.archive.complete(&name, &manifest).await?;
         Ok(Created {
             name,
             manifest,
             added_bytes: chunks.added_bytes,
+            read_bytes: chunks.read_bytes,
         })
     }
 }
@@ -202,8 +224,10 @@ struct Chunks {
     /// The name of the backup.
     of: String,
     known: HashMap<String, Chunk>,
+    days: HashMap<ShardDay, StoredFile>,
     writes: JoinSet<Result<(), ArchiveError>>,
     added_bytes: u64,
+    read_bytes: u64,
 }
 
 impl Chunks {
@@ -213,30 +237,36 @@ impl Chunks {
         frames: &mut Frames,
         manifest: &mut Manifest,
     ) -> Result<(), CreationError> {
-        let mut check = ExportCheck::default();
+        let mut open: Option<(StoredFile, ExportCheck)> = None;
         loop {
             let note = match next(frames).await? {
                 Frame::Data(content) => {
-                    let file = manifest.files.last_mut().ok_or(CreationError::Unexpected)?;
+                    let (file, check) = open.as_mut().ok_or(CreationError::Unexpected)?;
                     check.add(&content);
+                    self.read_bytes += content.len() as u64;
                     file.chunks.push(self.add(content).await?);
                     continue;
                 }
                 Frame::Note(Note::Failed(reason)) => return Err(CreationError::Node { reason }),
                 Frame::Note(note) => note,
             };
-            let is_whole = std::mem::take(&mut check).is_whole();
-            if let Some(file) = manifest.files.last()
-                && matches!(file.content, FileContent::Group(_))
-                && !is_whole
-            {
-                return Err(CreationError::Garbled(file.content.clone()));
+            if let Some((file, check)) = open.take() {
+                if file.content.group().is_some() && !check.is_whole() {
+                    return Err(CreationError::Garbled(file.content));
+                }
+                manifest.files.push(file);
             }
             match note {
-                Note::File(content) => manifest.files.push(StoredFile {
-                    content,
-                    chunks: Vec::new(),
-                }),
+                Note::File(content) => {
+                    let chunks = Vec::new();
+                    open = Some((StoredFile { content, chunks }, ExportCheck::default()));
+                }
+                Note::Unchanged(day) => {
+                    let file = self.days.remove(&day).ok_or(CreationError::Unexpected)?;
+                    manifest.files.push(file);
+                }
+                Note::Lacking(day) => manifest.gaps.days.push(day),
+                Note::Gaps(gaps) => manifest.gaps = gaps,
                 Note::End {
                     data_version,
                     left_out,

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use meridian_auth::{read_users, users_to_text};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
@@ -21,17 +20,17 @@ use meridian_raft::Storage;
 use meridian_shard::{META_GROUP, fences_revision, label_of};
 use tokio::sync::mpsc;
 
+use crate::days::{KnownDays, send_groups};
 use crate::entry_id::last_entries;
+use crate::export_sources::ExportSources;
 use crate::frames::FrameSender;
-use crate::progress::{Progress, ShardSourceError, ShardSources, contents};
+use crate::progress::{Progress, ShardSourceError, StoredProgress, contents, in_use};
 use crate::records::{ancestry, identity, last_s};
 use crate::remote_export::{RemoteExport, RemoteParts};
-use crate::stream::{BackupOrigin, FileContent, Note, Summary};
+use crate::stream::{BackupGaps, BackupOrigin, FileContent, Note, Summary};
 
 /// How long the meta group may take to catch up with the shards.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the replica of a shard may take to catch up with its leader.
-const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The files that no backup contains.
 const LEFT_OUT: &str = "the configuration file, certificates, keys, tokens and other secrets, and the files of sinks \
                         (dead letters, events that are not uploaded yet)";
@@ -72,6 +71,9 @@ impl OperationError for ExportError {
 pub fn answer_other_nodes(node: &Node) {
     if let Some(storage) = node.cluster.groups.backend.storage() {
         node.shards.questions.register(Progress(storage.clone()));
+        node.shards
+            .questions
+            .register(StoredProgress(storage.clone()));
         node.shards.questions.register(RemoteExport {
             storage: storage.clone(),
             vitals: Arc::downgrade(&node.cluster.vitals),
@@ -80,10 +82,12 @@ pub fn answer_other_nodes(node: &Node) {
     }
 }
 
-/// Begins to send the data of the cluster. The frames are those of `super::stream`.
+/// Begins to send the data of the cluster. The frames are those of `super::stream`. Without
+/// `known`, the receiver is of an earlier release, which can store neither days nor gaps.
 pub async fn export(
     node: &Arc<Node>,
     paths: AuthPaths,
+    known: Option<KnownDays>,
 ) -> Result<mpsc::Receiver<Bytes>, ExportError> {
     let storage = node.cluster.groups.backend.storage().cloned();
     let storage = storage.ok_or(ExportError::NoStore)?;
@@ -92,23 +96,20 @@ pub async fn export(
     }
     let begun_ms = node.cluster.tracking.dispatch.clocks.now_ms();
     let groups = group_names(node);
-    let sources = ShardSources::of(&node.shards);
-    let own = sources
-        .own
-        .iter()
-        .filter_map(|name| node.shards.named(name));
-    let caught_up = join_all(own.map(|shard| shard.catch_up(SHARD_TIMEOUT))).await;
-    if !node.shards.are_open() || caught_up.contains(&false) || !sources.unknown.is_empty() {
-        return Err(ExportError::Behind);
-    }
-    let remote = RemoteParts::begin(&node.shards, sources.others).await?;
+    let sources = ExportSources::choose(node, &storage).await;
+    let sources = sources.filter(|sources| known.is_some() || sources.are_whole());
+    let sources = sources.filter(|_| node.shards.are_open());
+    let ExportSources { shards, gaps, .. } = sources.ok_or(ExportError::Behind)?;
+    let remote = RemoteParts::begin(&node.shards, shards.others, known.as_ref(), &gaps).await?;
     let (frames, ready) = FrameSender::channel(&node.cluster.vitals);
     let export = Export {
         node: Arc::clone(node),
         paths,
         storage,
         groups,
-        own: sources.own,
+        own: shards.own,
+        known,
+        gaps,
         remote,
         frames,
         begun_ms,
@@ -141,6 +142,8 @@ struct Export {
     groups: Vec<String>,
     /// The shards that this node reads itself.
     own: Vec<String>,
+    known: Option<KnownDays>,
+    gaps: BackupGaps,
     remote: RemoteParts,
     frames: FrameSender,
     /// See [`Summary::begun_ms`].
@@ -167,9 +170,16 @@ impl Export {
             last_backup_s: last_s(node),
         };
         self.frames.send(Note::Begin(origin).to_frame())?;
-        let begin = |group: &str| self.frames.begin(FileContent::Group(group.to_owned()));
-        let mut entries = meridian_raft::export(&self.storage, &self.own, begin)?;
-        let own = contents(&node.shards, &self.own).map_err(io::Error::other)?;
+        if !self.gaps.is_empty() {
+            self.frames.send(Note::Gaps(self.gaps.clone()).to_frame())?;
+        }
+        let known = self.known.as_ref();
+        let send =
+            |groups: &[String]| send_groups(&self.storage, groups, known, &self.frames, || ());
+        let mut entries = send(&self.own)?;
+        let leaderless = Vec::from_iter(self.gaps.leaderless.iter().cloned());
+        let used = in_use(&node.shards, &self.own, &leaderless);
+        let own = contents(&node.shards, &used).map_err(io::Error::other)?;
         let (mut devices, mut fences) = (own.devices, own.fences_revision);
         for part in self.remote.send(&self.frames)? {
             devices += part.devices;
@@ -177,9 +187,9 @@ impl Export {
             entries.extend(part.last_entries);
         }
         self.wait_for_fences(fences)?;
-        let meta = [META_GROUP.to_owned()];
-        entries.extend(meridian_raft::export(&self.storage, &meta, begin)?);
-        if let Some(empty) = (self.groups.iter()).find(|group| !entries.contains_key(*group)) {
+        entries.extend(send(&[META_GROUP.to_owned()])?);
+        let mut expected = (self.groups.iter()).filter(|group| !self.gaps.missing.contains(*group));
+        if let Some(empty) = expected.find(|group| !entries.contains_key(*group)) {
             return Err(io::Error::other(format!(
                 "the replica of {empty} has moved to another node meanwhile: try again"
             )));

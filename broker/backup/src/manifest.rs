@@ -1,20 +1,22 @@
 //! The manifest of a backup: the chunks of each file, in their order. It is written last, so a
 //! backup without one is incomplete and does not count.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, UNIX_EPOCH};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cipher::{Cipher, sha256};
-use crate::stream::{BackupOrigin, FileContent, Summary};
+use crate::stream::{BackupGaps, BackupOrigin, FileContent, ShardDay, Summary};
 
 /// The name of its file.
 pub(crate) const NAME: &str = "manifest.json";
 /// Version of the structure of a backup.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
+/// That of a backup without separate days and without gaps, which earlier releases can restore.
+const PLAIN_FORMAT: u32 = 2;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Manifest {
@@ -30,6 +32,8 @@ pub struct Manifest {
     pub files: Vec<StoredFile>,
     #[serde(default)]
     pub summary: Option<Summary>,
+    #[serde(default)]
+    pub gaps: BackupGaps,
 }
 
 /// A file of a backup.
@@ -66,7 +70,8 @@ pub enum ManifestDamage {
     #[error("is damaged: its checksum is wrong")]
     Checksum,
     #[error(
-        "has the format {format}, but this release reads only {FORMAT}: use the release {release}"
+        "has the format {format}, but this release reads only {PLAIN_FORMAT} and {FORMAT}: \
+         use the release {release}"
     )]
     Format { format: u32, release: String },
     #[error("was changed without the key of the backup")]
@@ -82,7 +87,7 @@ impl Manifest {
     /// An empty one.
     pub(crate) fn new(taken_at: String, origin: BackupOrigin, cipher: &Cipher) -> Self {
         Manifest {
-            format: FORMAT,
+            format: PLAIN_FORMAT,
             taken_at,
             origin,
             data_version: 0,
@@ -90,6 +95,7 @@ impl Manifest {
             key: cipher.key_id().map(str::to_owned),
             files: Vec::new(),
             summary: None,
+            gaps: BackupGaps::default(),
         }
     }
 
@@ -117,11 +123,47 @@ impl Manifest {
 
     /// The groups whose states it has.
     pub fn groups(&self) -> BTreeSet<&str> {
-        let groups = self.files.iter().filter_map(|file| match &file.content {
-            FileContent::Group(group) => Some(group.as_str()),
-            FileContent::Users | FileContent::Rules => None,
-        });
-        groups.collect()
+        self.files
+            .iter()
+            .filter_map(|file| file.content.group())
+            .collect()
+    }
+
+    /// The state of a group, and then its days.
+    pub(crate) fn files_of(&self, group: &str) -> impl Iterator<Item = &StoredFile> {
+        self.files
+            .iter()
+            .filter(move |file| file.content.group() == Some(group))
+    }
+
+    /// The file of a day, in any version.
+    pub(crate) fn file_of_day(&self, wanted: &ShardDay) -> Option<&StoredFile> {
+        self.files.iter().find(|file| {
+            matches!(&file.content, FileContent::Day(of) if of.shard == wanted.shard && of.day == wanted.day)
+        })
+    }
+
+    /// Whether an `older` backup has more of a group, because this one has a gap there.
+    pub(crate) fn is_behind(&self, older: &Manifest, group: &str) -> bool {
+        let index = |of: &Manifest| Some(of.summary.as_ref()?.last_entries.get(group)?.index);
+        self.gaps.missing.contains(group) && older.files_of(group).next().is_some()
+            || self.gaps.leaderless.contains(group) && index(self) < index(older)
+    }
+
+    /// By group: it has all changes from before this time. Groups with gaps have no such time.
+    pub fn complete_ms(&self) -> BTreeMap<String, i64> {
+        let groups = self.groups().into_iter();
+        let led = groups.filter(|group| !self.gaps.leaderless.contains(*group));
+        led.map(|group| (group.to_owned(), self.begun_ms()))
+            .collect()
+    }
+
+    /// Keeps earlier releases from a backup that they would restore or prune wrongly.
+    pub(crate) fn choose_format(&mut self) {
+        let has_days = (self.files.iter()).any(|file| matches!(file.content, FileContent::Day(_)));
+        if has_days || !self.gaps.is_empty() {
+            self.format = FORMAT;
+        }
     }
 
     /// Size of all files.
@@ -143,7 +185,7 @@ impl Manifest {
             return Err(ManifestDamage::Checksum);
         }
         let ManifestFormat { format, origin } = serde_json::from_str(text)?;
-        if format != FORMAT {
+        if !(PLAIN_FORMAT..=FORMAT).contains(&format) {
             return Err(ManifestDamage::Format {
                 format,
                 release: origin.release,
@@ -168,14 +210,6 @@ impl Manifest {
         let text = serde_json::to_vec(&checked)?;
         Ok(text.into())
     }
-}
-
-/// Formats epoch milliseconds by RFC 3339.
-pub fn time_text(ms: i64) -> String {
-    /// The end of the year 9999, which is the last one that the format has.
-    const LAST_MS: i64 = 253_402_300_799_999;
-    let since = Duration::from_millis(ms.clamp(0, LAST_MS).unsigned_abs());
-    humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }
 
 impl Chunk {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_base::runtime;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -34,18 +35,17 @@ pub(crate) struct ShardSources {
     /// The shards with a replica here.
     pub(crate) own: Vec<String>,
     pub(crate) others: BTreeMap<NodeId, Vec<String>>,
-    /// The shards of which this node knows no replica.
-    pub(crate) unknown: Vec<String>,
 }
 
 impl ShardSources {
+    /// Leaves out the shards of which this node knows no replica.
     pub(crate) fn of(shards: &Shards) -> Self {
         let mut sources = ShardSources::default();
         for shard in shards.iter() {
             let names = match shard.remote.source() {
                 _ if shard.has_replica() => &mut sources.own,
                 Some(source) => sources.others.entry(source).or_default(),
-                None => &mut sources.unknown,
+                None => continue,
             };
             names.push(shard.name.clone());
         }
@@ -96,6 +96,14 @@ pub(crate) fn contents(
     Ok(progress)
 }
 
+/// `names` without the `leaderless` shards whose replica is aside, and so has no [`contents`].
+pub(crate) fn in_use(shards: &Shards, names: &[String], leaderless: &[String]) -> Vec<String> {
+    let is_used = |name: &&String| {
+        !leaderless.contains(name) || shards.named(name).is_some_and(Shard::has_replica)
+    };
+    names.iter().filter(is_used).cloned().collect()
+}
+
 /// Asks a node how far its replicas have come.
 pub(crate) struct Progress(pub(crate) Storage);
 
@@ -107,16 +115,45 @@ impl Question for Progress {
     async fn answer(
         &self,
         shards: &Shards,
+        shard: &Shard,
+        query: v1::ReadProgress,
+    ) -> Result<v1::ShardsProgress, String> {
+        let stored = StoredProgress(self.0.clone());
+        let stored = stored.answer(shards, shard, query.clone()).await?;
+        Ok(v1::ShardsProgress {
+            last_entries: stored.last_entries,
+            lacking_days: stored.lacking_days,
+            ..contents(shards, &query.shards).map_err(|error| error.to_string())?
+        })
+    }
+}
+
+/// The same for any replica in its store, however old: it may be the last one of its shard.
+pub(crate) struct StoredProgress(pub(crate) Storage);
+
+impl Question for StoredProgress {
+    const NAME: &'static str = "backup-stored-progress";
+    const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+    const INCLUDES_ASIDE: bool = true;
+    type Query = v1::ReadProgress;
+    type Answer = v1::ShardsProgress;
+
+    async fn answer(
+        &self,
+        _shards: &Shards,
         _shard: &Shard,
         query: v1::ReadProgress,
     ) -> Result<v1::ShardsProgress, String> {
-        let (storage, names) = (self.0.clone(), query.shards.clone());
-        let read = tokio::task::spawn_blocking(move || last_applied(&storage, &names)).await;
-        let read = read.map_err(std::io::Error::other).flatten();
-        let last_entries = read.map_err(|error| error.to_string())?;
-        Ok(v1::ShardsProgress {
-            last_entries: last_entries.ok_or("a replica has no complete state")?,
-            ..contents(shards, &query.shards).map_err(|error| error.to_string())?
+        let (storage, names) = (self.0.clone(), query.shards);
+        runtime::blocking(move || {
+            let last_entries = last_applied(&storage, &names).map_err(|error| error.to_string())?;
+            let lacking = |name: &String| storage.reader(name).lacking_sections().len() as u64;
+            Ok(v1::ShardsProgress {
+                last_entries: last_entries.ok_or("a replica has no complete state")?,
+                lacking_days: names.iter().map(lacking).sum(),
+                ..Default::default()
+            })
         })
+        .await
     }
 }

@@ -1,7 +1,7 @@
 //! The facts about backups that the meta group keeps, so that each node can continue the work of
 //! another one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_auth::{RecordOwner, Scope};
 use meridian_cluster::duty::{Lead, LeadError};
@@ -30,6 +30,12 @@ pub struct LastBackup {
     /// Whether that has found damage in this one.
     pub(crate) is_damaged: bool,
     pub(crate) series: Series,
+    /// Its gaps, in words.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) gaps: Vec<String>,
+    /// The shards that it lacks.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) missing: BTreeSet<String>,
 }
 
 /// Backups in one folder with one key, between which the copy of the log has no gap.

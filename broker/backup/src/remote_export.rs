@@ -24,9 +24,10 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::days::{KnownDays, send_groups};
 use crate::frames::FrameSender;
-use crate::progress::{ReplicaLeft, ShardSourceError, ask, contents};
-use crate::stream::FileContent;
+use crate::progress::{ReplicaLeft, ShardSourceError, ask, contents, in_use};
+use crate::stream::BackupGaps;
 
 /// Maximum of parts that one node reads for others at a time. Each has a thread.
 const OPEN_MAX: usize = 8;
@@ -57,9 +58,18 @@ impl RemoteParts {
     pub(crate) async fn begin(
         shards: &Arc<Shards>,
         sources: BTreeMap<NodeId, Vec<String>>,
+        known: Option<&KnownDays>,
+        gaps: &BackupGaps,
     ) -> Result<Self, ShardSourceError> {
         let id = RandomState::new().hash_one(());
-        fix_moments(shards, &sources, id).await?;
+        let ids = known.map(|known| known.0.iter().copied().collect());
+        let request = v1::ReadExport {
+            id,
+            step: None,
+            known_days: ids.map(|ids| v1::KnownDayIds { ids }),
+            leaderless: gaps.leaderless.iter().cloned().collect(),
+        };
+        fix_moments(shards, &sources, &request).await?;
         let mut keeping = JoinSet::new();
         for (node, names) in sources.clone() {
             let shards = Arc::clone(shards);
@@ -122,7 +132,7 @@ impl RemoteParts {
 async fn fix_moments(
     shards: &Shards,
     sources: &BTreeMap<NodeId, Vec<String>>,
-    id: u64,
+    request: &v1::ReadExport,
 ) -> Result<(), ShardSourceError> {
     for _ in 0..ATTEMPTS_MAX {
         let asked = runtime::now();
@@ -130,7 +140,11 @@ async fn fix_moments(
             let begin = Step::Begin(v1::ReadProgress {
                 shards: names.clone(),
             });
-            take_step(shards, *node, names, id, begin)
+            let request = v1::ReadExport {
+                step: Some(begin),
+                ..request.clone()
+            };
+            async move { ask::<RemoteExport>(shards, *node, names, &request).await }
         });
         try_join_all(begun).await?;
         if runtime::since(asked) <= SNAPSHOT_WINDOW {
@@ -149,8 +163,12 @@ async fn take_step(
     id: u64,
     step: Step,
 ) -> Result<Option<export_part::Body>, ShardSourceError> {
-    let step = Some(step);
-    let part = ask::<RemoteExport>(shards, node, names, &v1::ReadExport { id, step }).await;
+    let request = v1::ReadExport {
+        id,
+        step: Some(step),
+        ..Default::default()
+    };
+    let part = ask::<RemoteExport>(shards, node, names, &request).await;
     part.map(|part| part.body)
 }
 
@@ -189,6 +207,7 @@ pub(crate) struct OpenPart {
 }
 
 struct PartReader {
+    /// The shards whose replicas are in use.
     names: Vec<String>,
     frames: mpsc::Receiver<Bytes>,
     thread: Option<JoinHandle<io::Result<BTreeMap<String, LogId>>>>,
@@ -199,6 +218,7 @@ struct PartReader {
 impl Question for RemoteExport {
     const NAME: &'static str = "backup-export";
     const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+    const INCLUDES_ASIDE: bool = true;
     type Query = v1::ReadExport;
     type Answer = v1::ExportPart;
 
@@ -219,8 +239,8 @@ impl RemoteExport {
         shards: &Shards,
         query: v1::ReadExport,
     ) -> Result<v1::ExportPart, ExportPartError> {
-        if let Some(Step::Begin(begin)) = query.step {
-            self.begin(shards, query.id, begin.shards).await?;
+        if let Some(Step::Begin(begin)) = &query.step {
+            self.begin(shards, &query, begin.shards.clone()).await?;
             return Ok(v1::ExportPart::default());
         }
         let part = self.open.lock().get(&query.id).and_then(Weak::upgrade);
@@ -239,12 +259,13 @@ impl RemoteExport {
     async fn begin(
         &self,
         shards: &Shards,
-        id: u64,
+        query: &v1::ReadExport,
         names: Vec<String>,
     ) -> Result<(), ExportPartError> {
         let vitals = self.vitals.upgrade().ok_or(ExportPartError::Stopping)?;
         let caught_up = names.iter().map(|name| async move {
             match shards.named(name) {
+                Some(_) if query.leaderless.contains(name) => true,
                 Some(shard) => shard.catch_up(WAIT_TIMEOUT).await,
                 None => false,
             }
@@ -252,6 +273,9 @@ impl RemoteExport {
         if join_all(caught_up).await.contains(&false) {
             return Err(ExportPartError::Behind);
         }
+        let known = query.known_days.as_ref();
+        let known = known.map(|known| KnownDays(known.ids.iter().copied().collect()));
+        let used = in_use(shards, &names, &query.leaderless);
         let (begun, has_begun) = oneshot::channel();
         let part = {
             let mut open = self.open.lock();
@@ -259,8 +283,8 @@ impl RemoteExport {
             if open.len() >= OPEN_MAX {
                 return Err(ExportPartError::Busy);
             }
-            let part = self.start(names, &vitals, begun);
-            open.insert(id, Arc::downgrade(&part));
+            let part = self.start((names, used), known, &vitals, begun);
+            open.insert(query.id, Arc::downgrade(&part));
             part
         };
         runtime::spawn(async move {
@@ -276,16 +300,16 @@ impl RemoteExport {
     /// Starts the thread of a part. It tells `begun` when the moment is fixed.
     fn start(
         &self,
-        names: Vec<String>,
+        (groups, names): (Vec<String>, Vec<String>),
+        known: Option<KnownDays>,
         vitals: &Arc<Vitals>,
         begun: oneshot::Sender<()>,
     ) -> Arc<OpenPart> {
         let (sender, frames) = FrameSender::channel(vitals);
-        let (storage, groups, mut begun) = (self.storage.clone(), names.clone(), Some(begun));
+        let (storage, mut begun) = (self.storage.clone(), Some(begun));
         let thread = tokio::task::spawn_blocking(move || {
-            meridian_raft::export(&storage, &groups, |group| {
+            send_groups(&storage, &groups, known.as_ref(), &sender, || {
                 let _gone = begun.take().map(|begun| begun.send(()));
-                sender.begin(FileContent::Group(group.to_owned()))
             })
         });
         Arc::new(OpenPart {

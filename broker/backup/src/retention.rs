@@ -73,7 +73,7 @@ impl Pruned {
 }
 
 /// Whether `backup` may be deleted at `now_s`, epoch seconds. It stays until its cluster, or one
-/// that continues its data, has a newer one among `all`.
+/// that continues its data, has a newer one among `all` that does not need it to fill a gap.
 fn is_expired(backup: &Manifest, all: &[Backup], now_s: u64, keep: Duration) -> bool {
     let is_older = |manifest: &Manifest, age: Duration| {
         let taken_s = manifest.taken_s();
@@ -83,6 +83,7 @@ fn is_expired(backup: &Manifest, all: &[Backup], now_s: u64, keep: Duration) -> 
         later.origin.continues(&backup.origin.cluster_id)
             && later.taken_at > backup.taken_at
             && is_older(later, UNUSED_AGE_MIN)
+            && !later.needs(backup)
     };
     is_older(backup, keep.max(KEEP_AGE_MIN)) && all.iter().any(|(_, later)| replaces(later))
 }
@@ -97,9 +98,11 @@ fn log_needed_ms(cluster_id: &str, staying: &[&Manifest], now_s: u64) -> i64 {
     let own = staying
         .iter()
         .filter(|of| of.origin.cluster_id == cluster_id);
-    let begun_ms = own.map(|manifest| manifest.begun_ms());
-    let before = begun_ms
-        .clone()
+    let begun_ms = own.clone().map(|manifest| manifest.begun_ms());
+    // A group with a gap needs entries from before its backup.
+    let before = own
+        .filter(|manifest| manifest.gaps.groups().next().is_none())
+        .map(|manifest| manifest.begun_ms())
         .filter(|ms| *ms <= ago_ms(KEEP_AGE_MIN))
         .max();
     let first_ms = before.or(begun_ms.min());
@@ -186,6 +189,7 @@ async fn prune_log(
 mod tests {
     use super::*;
     use crate::ancestry::tests::backup;
+    use crate::gaps::tests::of_hel;
 
     const DAY: u64 = 86_400;
 
@@ -225,6 +229,15 @@ mod tests {
         assert_eq!(expired(&all), ["a-10", "empty-21"]);
         all.push(backup("restored", 91, &["a"]));
         assert_eq!(expired(&all), ["a-10", "a-20", "empty-21"]);
+    }
+
+    #[test]
+    fn the_last_backup_with_a_shard_stays_until_a_later_one_has_that_shard() {
+        let mut all = vec![of_hel(10, Some(1)), of_hel(20, Some(2))];
+        all.extend([of_hel(30, None), of_hel(90, None)]);
+        assert_eq!(expired(&all), ["a-10", "a-30"]);
+        all.push(of_hel(91, Some(3)));
+        assert_eq!(expired(&all), ["a-10", "a-20", "a-30"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The leader of the group `meta` makes them, so exactly one node does it, and the next leader
 //! takes over. That group also has the time of the last backup. A backup is also made ahead of its
-//! time if the last one is damaged or missing, or if the copy of the log has a gap.
+//! time if the last one is damaged, missing or incomplete, or if the copy of the log has a gap.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use crate::archive_error::ArchiveError;
 use crate::checks::{self, OtherClusterSearch, look_for};
 use crate::creation::{Created, Creation, CreationError, Frames};
 use crate::export::{ExportError, export};
+use crate::export_sources::ExportSources;
 use crate::manifest::InvalidBackupTime;
 use crate::records::{LastBackup, Series, identity, last_s, note};
 use crate::retention::{RetentionRules, prune};
@@ -37,9 +38,13 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
 const BACKUPS_PER_VERIFICATION: u32 = 7;
 /// Longest time from one verification to the next one, if a backup is made then.
 const VERIFICATION_INTERVAL_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// Time between two checks whether the data that the last backup lacks are back.
+const COMPLETION_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Code of the problem that the scheduled backup has failed.
 const FAILED: &str = "backup_failed";
+/// Code of the problem that the last scheduled backup has gaps.
+const INCOMPLETE: &str = "backup_incomplete";
 /// Code of the problem that old backups cannot be deleted.
 const NOT_PRUNED: &str = "backup_not_pruned";
 
@@ -56,6 +61,8 @@ enum BackupCause {
     Unreadable,
     /// The copy of the log has a gap.
     Gap,
+    /// The last one could not get all data.
+    Incomplete,
 }
 
 /// Why a scheduled backup has failed.
@@ -86,6 +93,8 @@ struct NotBefore {
     regular: Instant,
     /// For causes that a backup may not remove.
     repair: Instant,
+    /// For [`BackupCause::Incomplete`].
+    completion: Instant,
 }
 
 /// Whether a backup is due at `now_s`, by the time of the last one. Both are epoch seconds. A last
@@ -110,6 +119,7 @@ impl Duty for ScheduledBackups {
     type Error = Infallible;
 
     fn has_work(&mut self) -> bool {
+        self.report_gaps();
         self.schedule.cause(&self.node, &self.not_before).is_some()
     }
 
@@ -118,6 +128,10 @@ impl Duty for ScheduledBackups {
         let Some(cause) = self.schedule.cause(&self.node, &self.not_before) else {
             return Ok(());
         };
+        if cause == BackupCause::Incomplete && !self.has_all_sources().await {
+            self.not_before.completion = runtime::now() + COMPLETION_INTERVAL;
+            return Ok(());
+        }
         let begun = runtime::now();
         self.is_unfinished = true;
         match self.attempt(lead, cause).await {
@@ -138,6 +152,7 @@ impl Duty for ScheduledBackups {
             tracing::info!("Leaving the scheduled backup to the next leader");
         }
         self.node.cluster.problems.resolve(FAILED, "");
+        self.node.cluster.problems.resolve(INCOMPLETE, "");
         self.node.cluster.problems.resolve(NOT_PRUNED, "");
     }
 }
@@ -154,9 +169,29 @@ impl ScheduledBackups {
                 any: now,
                 regular: now,
                 repair: now,
+                completion: now,
             },
             is_unfinished: false,
         }
+    }
+
+    fn report_gaps(&self) {
+        let problems = &self.node.cluster.problems;
+        let Some(last) = LastBackup::read(&self.node).filter(|last| !last.gaps.is_empty()) else {
+            return problems.resolve(INCOMPLETE, "");
+        };
+        let reason = format!("{} is incomplete: {}", last.name, last.gaps.join("; "));
+        let next_step = "start the lost nodes, or recover these shards; the cluster then makes a \
+                         new backup, and keeps the last one with their data meanwhile";
+        problems.report(INCOMPLETE, "", reason, next_step.to_owned());
+    }
+
+    async fn has_all_sources(&self) -> bool {
+        let Some(storage) = self.node.cluster.groups.backend.storage() else {
+            return false;
+        };
+        let sources = ExportSources::choose(&self.node, storage).await;
+        sources.is_some_and(|sources| sources.are_whole())
     }
 
     /// Makes a backup in a task of its own, because a panic must not end the node.
@@ -199,6 +234,8 @@ impl BackupSchedule {
         let reader = Arc::new(history::ChunkReader::new(self.options.clone()));
         let keeper = &node.cluster.regions.replicas.history;
         keeper.archive.get_or_init(|| Arc::clone(&reader) as _);
+        let lost_chunks = history::AskLostChunks(Arc::clone(&reader));
+        node.shards.questions.register(lost_chunks);
         node.spawn(history::run(self.options.clone(), Arc::clone(node), reader));
         node.start_duty(ScheduledBackups::new(self, node));
         node.start_duty(OtherClusterSearch::new(self.options.clone(), node));
@@ -228,9 +265,11 @@ impl BackupSchedule {
             Some(BackupCause::Unreadable)
         } else if may_repair && last.series.progress(node).has_gap {
             Some(BackupCause::Gap)
+        } else if now >= not_before.regular && is_due(last_s(node), now_s(), self.options.every) {
+            Some(BackupCause::Time)
         } else {
-            let is_time = is_due(last_s(node), now_s(), self.options.every);
-            (now >= not_before.regular && is_time).then_some(BackupCause::Time)
+            (now >= not_before.completion && !last.gaps.is_empty())
+                .then_some(BackupCause::Incomplete)
         }
     }
 
@@ -243,16 +282,19 @@ impl BackupSchedule {
         let archive = Arc::new(self.options.open()?);
         let is_full = cause == BackupCause::Damage;
         let creation = Creation::begin(Arc::clone(&archive), is_full).await?;
-        let frames = export(&node, self.paths.clone()).await?;
+        let frames = export(&node, self.paths.clone(), Some(creation.known_days())).await?;
         let created = creation.run(decoded(frames)).await?;
         tracing::info!(
             backup = created.name,
             ?cause,
             bytes = created.manifest.bytes(),
+            read_bytes = created.read_bytes,
             added_bytes = created.added_bytes,
             "The scheduled backup is complete"
         );
-        note(&node, created.manifest.taken_s()?).await?;
+        if created.manifest.gaps.is_empty() {
+            note(&node, created.manifest.taken_s()?).await?;
+        }
         let mut last = self.record(&node, &created).await;
         last.note(&lead).await?;
         let interval = self.options.every * BACKUPS_PER_VERIFICATION;
@@ -302,6 +344,8 @@ impl BackupSchedule {
             key: manifest.key.clone(),
             verified_s: earlier.as_ref().and_then(|last| last.verified_s),
             is_damaged: false,
+            gaps: manifest.gaps.in_words(),
+            missing: manifest.gaps.missing.clone(),
             series: earlier.map_or_else(new_series, |last| last.series),
         }
     }

@@ -13,6 +13,7 @@ use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::entry_id::LastEntries;
+use crate::time_text::day_text;
 
 /// Largest number of bytes of a file in one frame. More than a part of a state mostly has.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;
@@ -26,6 +27,8 @@ const DATA: u8 = 2;
 pub enum FileContent {
     /// The state of a shard, or of the group `meta`.
     Group(String),
+    /// One day of the history of a shard, which the state then does not include.
+    Day(ShardDay),
     /// The users, with the hashes of their passwords.
     Users,
     /// The access rules.
@@ -36,9 +39,75 @@ impl fmt::Display for FileContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FileContent::Group(group) => write!(f, "the data of {group}"),
+            FileContent::Day(day) => day.fmt(f),
             FileContent::Users => f.write_str("the users"),
             FileContent::Rules => f.write_str("the access rules"),
         }
+    }
+}
+
+impl FileContent {
+    /// The group whose rows the file has.
+    pub fn group(&self) -> Option<&str> {
+        match self {
+            FileContent::Group(group) => Some(group),
+            FileContent::Day(day) => Some(&day.shard),
+            FileContent::Users | FileContent::Rules => None,
+        }
+    }
+}
+
+/// Names the rows that a shard has of one day.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ShardDay {
+    pub(crate) shard: String,
+    /// Since the epoch.
+    pub(crate) day: i64,
+    pub(crate) version: u64,
+}
+
+impl fmt::Display for ShardDay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the history of {} on {}", self.shard, day_text(self.day))
+    }
+}
+
+/// The data that a backup could not get.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupGaps {
+    /// The groups that were read from a replica without a leader.
+    pub leaderless: BTreeSet<String>,
+    /// The shards of which no replica answered.
+    pub missing: BTreeSet<String>,
+    /// The days that the best replica had not copied yet.
+    pub(crate) days: Vec<ShardDay>,
+}
+
+impl BackupGaps {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The groups that may lack entries.
+    pub fn groups(&self) -> impl Iterator<Item = &String> {
+        self.missing.iter().chain(&self.leaderless)
+    }
+
+    /// A sentence for each group and kind of gap.
+    pub fn in_words(&self) -> Vec<String> {
+        let missing = (self.missing.iter())
+            .map(|shard| format!("the backup lacks the shard {shard}: no replica of it answered"));
+        let leaderless = self.leaderless.iter().map(|group| {
+            format!("the backup may lack the last changes of {group}, which had no leader")
+        });
+        let days = self.days.chunk_by(|a, b| a.shard == b.shard).map(|days| {
+            let (shard, count, first) = (&days[0].shard, days.len(), day_text(days[0].day));
+            format!(
+                "the backup lacks {count} of the days of {shard}, from {first} on: no replica with \
+                 all days answered"
+            )
+        });
+        missing.chain(leaderless).chain(days).collect()
     }
 }
 
@@ -89,6 +158,12 @@ pub enum Note {
     Begin(BackupOrigin),
     /// The bytes of a file follow.
     File(FileContent),
+    /// The last backup has this day.
+    Unchanged(ShardDay),
+    /// The replica has not copied this day yet.
+    Lacking(ShardDay),
+    /// The groups with gaps. If there are any, this note comes before the files.
+    Gaps(BackupGaps),
     /// The last frame of a complete backup.
     End {
         /// A release can restore the backup if it reads this version of the data.

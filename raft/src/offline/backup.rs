@@ -4,23 +4,28 @@
 //! the state of one group after one entry of its log, in the format of snapshots. The log begins
 //! behind that entry in the new cluster, or behind the entries of a [`LogReplay`].
 
-use std::collections::BTreeMap;
+mod export;
+mod rows;
+
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use meridian_proto::raft::v1;
 use openraft::entry::EntryPayload;
+use prost::Message as _;
 
+pub use self::export::{StoreMoment, export};
+pub use self::rows::ExportRows;
 use crate::codec::{self, ProposedPayload};
 use crate::database::OpenError;
 use crate::database::directory_lock::{self, DirectoryLock, wait_until_free};
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::{LogStore, records_behind};
 use crate::replica::machine::{Machine, read_applied};
-use crate::replica::snapshot::{self, Encoder};
+use crate::replica::snapshot;
 use crate::state_machine::StateMachine;
 use crate::storage::open_checks::UNFINISHED;
 use crate::storage::{StateReader, StateWrites, Storage, StorageOptions};
@@ -31,49 +36,6 @@ use crate::versions::Versions;
 const NO_DATA: [&str; 2] = [directory_lock::NAME, "lost+found"];
 /// How long the store may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Writes the states of `groups`, all of them as they are on this node at one moment. `open`
-/// returns the output for the group that it gets. Returns the last entry in each state. Blocks.
-///
-/// The output is flushed after each part of a state. Parts without changes are equal in the next
-/// export, wherever they begin there.
-///
-/// # Errors
-/// An output fails, or a group has no complete state at the moment.
-pub fn export<W: Write>(
-    storage: &Storage,
-    groups: &[String],
-    mut open: impl FnMut(&str) -> io::Result<W>,
-) -> io::Result<BTreeMap<String, v1::LogId>> {
-    let moment = storage.inner.moment()?;
-    let mut last_entries = BTreeMap::new();
-    for group in groups {
-        if snapshot::is_installing(storage, &moment, group)? {
-            return Err(io::Error::other(format!(
-                "the state of {group} is being replaced by that of another node"
-            )));
-        }
-        let applied = snapshot::read_applied(storage, &moment, group);
-        let applied = applied.map_err(|error| io::Error::other(format!("{group}: {error}")))?;
-        let mut file = Encoder::begin(open(group)?, &applied)?;
-        let mut written = Ok(());
-        let mut is_first = true;
-        snapshot::read_chunks(storage, &moment, group, &mut |rows| {
-            // The header belongs to the first part, and the end to the last one.
-            if !std::mem::take(&mut is_first) {
-                written = file.flush();
-            }
-            if written.is_ok() {
-                written = file.add(&rows);
-            }
-            written.is_ok()
-        })?;
-        written?;
-        file.end()?;
-        last_entries.extend(applied.last.map(|last| (group.clone(), last)));
-    }
-    Ok(last_entries)
-}
 
 /// A new data directory that is filled from a backup. All data are there after
 /// [`Restoration::finish`]; if the value is dropped before, the directory is empty again.
@@ -134,6 +96,12 @@ impl Restoration {
         &self.storage
     }
 
+    /// The data directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.unfinished.path
+    }
+
     /// Adds `group` with the state in a file of [`export`]. Blocks, so it must not be called from
     /// async code.
     ///
@@ -144,6 +112,32 @@ impl Restoration {
         let last = applied
             .last
             .ok_or_else(|| io::Error::other(format!("the backup of {group} has no entry")))?;
+        self.storage.write_blocking(records_behind(group, &last))
+    }
+
+    /// Adds the rows in a file of [`StoreMoment::write_section`] to a group that was added. Blocks.
+    ///
+    /// # Errors
+    /// The file is damaged, or the store cannot be written.
+    pub fn add_section(&self, group: &str, file: &Path) -> io::Result<()> {
+        snapshot::add_rows(&self.storage, group, file)
+    }
+
+    /// Adds `group` with an empty state. Blocks, so it must not be called from async code.
+    ///
+    /// # Errors
+    /// The store cannot be written.
+    pub fn add_empty(&self, group: &str) -> io::Result<()> {
+        let last = v1::LogId {
+            term: 1,
+            node: 1,
+            index: 1,
+        };
+        let applied = v1::Applied {
+            last: Some(last),
+            ..Default::default()
+        };
+        StateWrites::with_capacity(0).commit(&self.storage, group, &applied.encode_to_vec())?;
         self.storage.write_blocking(records_behind(group, &last))
     }
 

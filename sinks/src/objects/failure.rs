@@ -56,6 +56,37 @@ pub(super) fn failure(place: &str, error: &object_store::Error) -> SinkError {
     }
 }
 
+/// The kind of a request. Each needs a right of its own, which a refusal of S3 may not name.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ObjectOperation {
+    List,
+    Read,
+    Write,
+    Delete,
+}
+
+impl ObjectOperation {
+    /// [`failure`], with the right that the operation needs if the server has denied access.
+    pub(super) fn failure(self, place: &str, error: &object_store::Error) -> SinkError {
+        let needs = match self {
+            Self::List => "listing objects needs s3:ListBucket",
+            // Without the right to list, S3 does not reveal that an object is missing.
+            Self::Read => "reading needs s3:GetObject, and s3:ListBucket if the object is missing",
+            Self::Write => "writing needs s3:PutObject",
+            Self::Delete => "deleting needs s3:DeleteObject",
+        };
+        match failure(place, error) {
+            // The answer to HEAD has no body, and so no code.
+            SinkError::Blocked(text)
+                if text.contains(": AccessDenied") || text.ends_with("403 Forbidden") =>
+            {
+                SinkError::Blocked(format!("{text} ({needs})"))
+            }
+            other => other,
+        }
+    }
+}
+
 /// Whether the server has refused an upload because it has no checksum, as buckets with Object Lock
 /// do. Amazon, Backblaze and MinIO use different codes, but all name this header.
 pub(super) fn asks_for_checksum(error: &SinkError) -> bool {
@@ -78,7 +109,19 @@ mod tests {
             store: "S3",
             source: text.into(),
         };
-        failure("s3://fleet", &error)
+        ObjectOperation::Read.failure("s3://fleet", &error)
+    }
+
+    #[test]
+    fn denied_access_names_the_right_and_a_wrong_secret_does_not() {
+        for (body, names_right) in [
+            ("", true),
+            ("<Code>AccessDenied</Code>", true),
+            ("<Code>SignatureDoesNotMatch</Code>", false),
+        ] {
+            let error = failed(&format!("{REFUSED}403 Forbidden: {body}")).to_string();
+            assert_eq!(error.contains("s3:GetObject"), names_right, "{error}");
+        }
     }
 
     #[test]

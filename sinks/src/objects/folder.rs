@@ -20,7 +20,7 @@ use tokio::io::AsyncReadExt as _;
 
 use super::BucketOptions;
 use super::client::ObjectClient;
-use super::failure::{asks_for_checksum, failure};
+use super::failure::{ObjectOperation, asks_for_checksum, failure};
 use super::options::{NO_TOKEN, fits_header};
 use crate::sink::SinkError;
 
@@ -164,7 +164,7 @@ impl Folder {
     /// In the words of the server.
     pub async fn folders(&self) -> Result<Vec<String>, SinkError> {
         let listed = self.store.list_with_delimiter(Some(&self.folder)).await;
-        let listed = listed.map_err(|error| failure(&self.place, &error))?;
+        let listed = listed.map_err(|error| ObjectOperation::List.failure(&self.place, &error))?;
         let names = listed.common_prefixes.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
     }
@@ -175,7 +175,9 @@ impl Folder {
     /// In the words of the server.
     pub async fn objects(&self) -> Result<Vec<StoredObject>, SinkError> {
         let listed = self.store.list(Some(&self.folder)).map_ok(|object| {
-            let parts = object.location.parts().skip(self.folder.parts_count());
+            // The library stores characters such as `#` percent-encoded.
+            let location = Path::from_url_path(&object.location).unwrap_or(object.location);
+            let parts = location.parts().skip(self.folder.parts_count());
             let parts: Vec<String> = parts.map(|part| part.as_ref().to_owned()).collect();
             StoredObject {
                 name: parts.join("/"),
@@ -184,7 +186,7 @@ impl Folder {
             }
         });
         let objects = listed.try_collect().await;
-        objects.map_err(|error| failure(&self.place, &error))
+        objects.map_err(|error| ObjectOperation::List.failure(&self.place, &error))
     }
 
     /// Whether there is an object `name`. It can have any size.
@@ -196,7 +198,7 @@ impl Folder {
         match self.store.head(&object).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(failure(&self.place, &error)),
+            Err(error) => Err(ObjectOperation::Read.failure(&self.place, &error)),
         }
     }
 
@@ -211,7 +213,7 @@ impl Folder {
             Err(error) => Err(error),
             Ok(found) => found.bytes().await,
         };
-        let bytes = bytes.map_err(|error| failure(&self.place, &error))?;
+        let bytes = bytes.map_err(|error| ObjectOperation::Read.failure(&self.place, &error))?;
         Ok(Some(bytes))
     }
 
@@ -224,7 +226,7 @@ impl Folder {
         let object = self.folder.clone().join(name);
         match self.store.delete(&object).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(failure(&self.place, &error)),
+            Err(error) => Err(ObjectOperation::Delete.failure(&self.place, &error)),
         }
     }
 
@@ -248,7 +250,8 @@ impl Folder {
     /// # Errors
     /// In the words of the server, or of `out`.
     pub async fn read(&self, name: &str, out: &mut (dyn Write + Send)) -> Result<bool, SinkError> {
-        let failed = |error: object_store::Error| failure(&self.place, &error);
+        let failed =
+            |error: object_store::Error| ObjectOperation::Read.failure(&self.place, &error);
         let object = self.folder.clone().join(name);
         let length = match self.store.head(&object).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(false),
@@ -274,7 +277,8 @@ impl Folder {
         let (object, bytes) = (&self.folder.clone().join(name), &bytes);
         let put = |store: Arc<dyn ObjectStore>| async move {
             let put = store.put(object, bytes.clone().into()).await;
-            put.map(drop).map_err(|error| failure(&self.place, &error))
+            put.map(drop)
+                .map_err(|error| ObjectOperation::Write.failure(&self.place, &error))
         };
         self.upload(put).await
     }
@@ -314,7 +318,8 @@ impl Folder {
     ) -> Result<(), SinkError> {
         let unreadable =
             |error: io::Error| SinkError::Retry(format!("{}: {error}", path.display()));
-        let failed = |error: object_store::Error| failure(&self.place, &error);
+        let failed =
+            |error: object_store::Error| ObjectOperation::Write.failure(&self.place, &error);
         let mut file = File::open(path).await.map_err(unreadable)?;
         let length = file.metadata().await.map_err(unreadable)?.len();
         let size = PART_BYTES.max(length.div_ceil(PARTS_MAX));

@@ -1,6 +1,8 @@
 //! `POST backup` sends the data of the cluster, `PUT backup` notes that they were stored, and `GET
 //! backup` shows the schedule.
 
+pub(crate) mod archive;
+
 use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,7 +12,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
-use meridian_backup::{AuthPaths, LastBackup, time_text};
+use meridian_backup::{AuthPaths, KnownDays, LastBackup, time_text};
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_node::node::Node;
@@ -23,12 +25,21 @@ use crate::http::request;
 
 /// How far the clock of the client may be ahead.
 const CLOCK_DIFFERENCE_MAX_MS: i64 = 60_000;
-/// Largest body of `PUT backup`, bytes.
+/// Largest body of a request without its known days, bytes.
 const BODY_BYTES_MAX: usize = 4096;
+
+/// The body of `POST backup`.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+struct WantedBackup {
+    /// Identifies the days of the history that the last backup has. They are not sent again.
+    #[schema(pattern = "^([0-9a-f]{16})*$")]
+    known_days: Option<String>,
+}
 
 /// Send the data of the cluster, for `meridian backup create`.
 #[utoipa::path(
     post, path = "/api/v1/backup", operation_id = "createBackup",
+    request_body = Option<WantedBackup>,
     responses(
         (status = 200, content_type = "application/octet-stream",
             description = "A stream that `meridian backup create` reads; it is complete only with \
@@ -36,12 +47,21 @@ const BODY_BYTES_MAX: usize = 4096;
         (status = 409), (status = 503),
     ),
 )]
-pub(crate) async fn create(State(api): ApiState) -> Result<Response, HttpProblem> {
+pub(crate) async fn create(State(api): ApiState, body: Body) -> Result<Response, HttpProblem> {
+    let body = read_body(body, KnownDays::TEXT_BYTES_MAX + BODY_BYTES_MAX).await?;
+    let wanted = match body.is_empty() {
+        true => WantedBackup::default(),
+        false => request::object(&body)?,
+    };
+    let wrong = || HttpProblem::invalid("/known_days", "must have 16 hexadecimal digits a day");
+    let known = wanted
+        .known_days
+        .map(|text| KnownDays::parse(&text).ok_or_else(wrong));
     let paths = AuthPaths {
         users: api.users_file.clone(),
         acl: api.acl_file.clone(),
     };
-    let mut ready = meridian_backup::export(&api.node, paths).await?;
+    let mut ready = meridian_backup::export(&api.node, paths, known.transpose()?).await?;
     let frames = stream::poll_fn(move |context| ready.poll_recv(context));
     let body = Body::from_stream(frames.map(Ok::<Bytes, Infallible>));
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];

@@ -15,7 +15,7 @@ use meridian_proto::NodeId;
 use meridian_shard::history::ChunkSource;
 use meridian_shard::log;
 use meridian_sinks::SinkError;
-use meridian_sinks::objects::Folder;
+use meridian_sinks::objects::{Folder, StoredObject};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::runtime::Handle;
@@ -75,6 +75,36 @@ impl Archive {
     pub(super) async fn has_node_mark(&self, node: NodeId) -> Result<bool, ArchiveError> {
         let (folder, name) = self.node_mark(node);
         self.repeat(|| folder.has(&name)).await
+    }
+
+    /// Whether a node has ever used this folder with another key. Lists all objects.
+    pub(super) async fn has_mark_of_other_key(&self) -> Result<bool, ArchiveError> {
+        let is_other = |name: &str| {
+            let (node, _) = name.strip_prefix("node-")?.split_once('-')?;
+            Some(!name.contains('/') && self.node_mark(NodeId(node.parse().ok()?)).1 != name)
+        };
+        let objects = self.history_objects().await?;
+        Ok(objects.iter().any(|of| is_other(&of.name) == Some(true)))
+    }
+
+    /// All chunks and marks.
+    pub(super) async fn history_objects(&self) -> Result<Vec<StoredObject>, ArchiveError> {
+        let folder = self.folder.within(HISTORY);
+        self.repeat(|| folder.objects()).await
+    }
+
+    /// Reads a chunk with one attempt. The inner error is damage.
+    pub(super) async fn read_history(
+        &self,
+        path: &str,
+    ) -> Result<Result<log::ArchiveChunk, ArchiveDamage>, SinkError> {
+        let (folder, name) = self.history_place(path);
+        let (place, mut stored) = (format!("{}/{name}", folder.place()), Vec::new());
+        if !folder.read(name, &mut stored).await? {
+            return Ok(Err(ArchiveDamage::Missing { place }));
+        }
+        let chunk = self.unpack_history(name, stored);
+        Ok(chunk.ok_or(ArchiveDamage::HistoryChunk { place }))
     }
 
     /// `None` if the stored bytes are not those of the chunk `name`.
@@ -167,26 +197,18 @@ impl ChunkReader {
             return Err(error.into());
         }
         let archive = self.options.open()?;
-        let (folder, name) = archive.history_place(path);
-        let place = format!("{}/{name}", folder.place());
         let request = async {
-            let mut stored = Vec::new();
-            match runtime::timeout(READ_TIMEOUT, folder.read(name, &mut stored)).await {
-                Ok(Ok(is_there)) => Ok(is_there.then_some(stored)),
-                Ok(Err(error)) => Err(StorageOutage::Failed(Arc::new(error))),
+            match runtime::timeout(READ_TIMEOUT, archive.read_history(path)).await {
+                Ok(read) => read.map_err(|error| StorageOutage::Failed(Arc::new(error))),
                 Err(_) => Err(StorageOutage::TimedOut {
-                    place: place.clone(),
+                    place: format!("{}/{HISTORY}/{path}", archive.place()),
                 }),
             }
         };
-        let stored = self.runtime.block_on(request).inspect_err(|error| {
+        let chunk = self.runtime.block_on(request).inspect_err(|error| {
             *self.failed.lock() = Some((runtime::now(), error.clone()));
         })?;
-        let Some(stored) = stored else {
-            return Err(ArchiveDamage::Missing { place }.into());
-        };
-        let chunk = archive.unpack_history(name, stored);
-        Ok(chunk.ok_or(ArchiveDamage::HistoryChunk { place })?)
+        Ok(chunk?)
     }
 }
 
@@ -243,6 +265,12 @@ mod tests {
         let reader = ChunkReader::new(options);
         let read = |at: usize| tokio::task::block_in_place(|| reader.read(&paths[at]));
         assert_eq!(read(1).unwrap(), chunk("hel#2/1-1/2-1/"));
+        let listed = archive.history_objects().await.unwrap();
+        assert!(listed.iter().all(|object| paths.contains(&object.name)));
+        archive.mark_node(NodeId(1)).await.unwrap();
+        assert!(!archive.has_mark_of_other_key().await.unwrap());
+        std::fs::write(folder.path().join("history/node-1-0a"), "meridian").unwrap();
+        assert!(archive.has_mark_of_other_key().await.unwrap());
 
         for _ in 0..2 {
             assert!(archive.delete_history("hel#2/1-1/").await.unwrap());

@@ -4,7 +4,12 @@
 //! moves; these modules do the requests.
 
 mod chunks;
+mod give_up;
 mod mover;
+mod verification;
 
 pub(super) use chunks::ChunkReader;
+pub(super) use give_up::AskLostChunks;
+pub use give_up::{GiveUpError, GivenUp, give_up};
 pub(super) use mover::run;
+pub use verification::{ArchiveIndex, VerifiedHistory};

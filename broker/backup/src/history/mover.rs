@@ -13,8 +13,9 @@ use meridian_shard::history::{ArchiveWork, ShardRows};
 use meridian_shard::{Reply, log};
 
 use super::chunks::{ChunkReader, HistoryChunkError};
+use super::give_up::advice;
 use crate::archive::Archive;
-use crate::archive_error::ArchiveError;
+use crate::archive_error::{ArchiveDamage, ArchiveError};
 use crate::records::{ancestry, identity};
 use crate::schedule_state::ScheduleOptions;
 
@@ -32,6 +33,8 @@ const SWEEP_MARGIN_MS: i64 = 3_600_000;
 const UPLOADS_MAX: usize = 2;
 /// Deleted objects and folders of one command.
 const SWEPT_MAX: usize = 100;
+/// Days of which a chunk is read, to tell damage from a wrong folder or key.
+const SAMPLED_DAYS_MAX: usize = 16;
 
 /// Code of the problem that this node cannot change the archive.
 const FAILED: &str = "history_archive_failed";
@@ -44,10 +47,10 @@ enum HistoryMoveError {
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     #[error(transparent)]
-    OldestChunk(#[from] HistoryChunkError),
+    Chunk(#[from] HistoryChunkError),
     /// The shard cannot read a chunk that it has to replace.
-    #[error("{reason}")]
-    UnreadableDay { reason: String },
+    #[error("{reason}; {advice}")]
+    UnreadableDay { reason: String, advice: String },
     #[error(
         "only {sharing} of the {voters} voters of {shard} use {place} with the key of this node: \
          give all nodes the same [backup] and history.archive_after"
@@ -117,7 +120,7 @@ impl ArchiveMover {
     /// Shows the other nodes that this one has their folder and key, if the archive is in use.
     /// Returns whether it has done so.
     async fn mark_this_node(&self) -> Result<bool, HistoryMoveError> {
-        let is_used = self.options.archive_after.is_some() || self.oldest_day().is_some();
+        let is_used = self.options.archive_after.is_some() || !self.archived_days().is_empty();
         if is_used {
             self.open()?.mark_node(self.node.id).await?;
         }
@@ -140,30 +143,53 @@ impl ArchiveMover {
                 place: archive.place().to_owned(),
             });
         }
-        self.read_oldest().await?;
+        self.check_folder_and_key(&archive).await?;
         Ok(archive)
     }
 
-    /// The oldest day with chunks, and its shard.
-    fn oldest_day(&self) -> Option<(i64, &Shard)> {
-        let oldest = self.node.shards.iter().filter_map(|shard| {
-            let state = shard.replica()?;
-            let mut days = state.history_days().archived();
-            let (day, _) = days.find(|(_, archive)| archive.bytes > 0)?;
-            Some((day, shard))
-        });
-        oldest.min_by_key(|(day, _)| *day)
-    }
-
-    /// Reads a chunk of the oldest day, if there is one.
-    async fn read_oldest(&self) -> Result<(), HistoryChunkError> {
-        let Some((day, shard)) = self.oldest_day() else {
+    /// Fails unless the earlier days were written to this folder with this key. One readable chunk
+    /// proves that, however many others are damaged.
+    async fn check_folder_and_key(&self, archive: &Archive) -> Result<(), HistoryMoveError> {
+        let (days, mut found) = (self.archived_days(), None);
+        let step = days.len() / SAMPLED_DAYS_MAX + 1;
+        for (day, shard) in days.into_iter().rev().step_by(step) {
+            match self.read_sample(shard, day).await {
+                Some(Ok(())) => return Ok(()),
+                Some(Err(HistoryChunkError::Damaged(damage))) => found = Some(damage),
+                Some(Err(outage)) => return Err(outage.into()),
+                None => {}
+            }
+        }
+        let Some(damage) = found else {
             return Ok(());
         };
+        // A young archive may have no other chunk than the damaged one.
+        let is_there = matches!(damage, ArchiveDamage::HistoryChunk { .. });
+        if is_there && !archive.has_mark_of_other_key().await? {
+            return Ok(());
+        }
+        Err(HistoryChunkError::Damaged(damage).into())
+    }
+
+    /// The days with chunks, oldest first, each with its shard.
+    fn archived_days(&self) -> Vec<(i64, &Shard)> {
+        let mut all = Vec::new();
+        for shard in self.node.shards.iter() {
+            if let Some(state) = shard.replica() {
+                let days = state.history_days().archived();
+                let days = days.filter(|(_, archive)| archive.bytes > 0);
+                all.extend(days.map(|(day, _)| (day, shard)));
+            }
+        }
+        all.sort_by_key(|(day, _)| *day);
+        all
+    }
+
+    /// Reads a chunk of a day; `None` if this node knows none.
+    async fn read_sample(&self, shard: &Shard, day: i64) -> Option<Result<(), HistoryChunkError>> {
         let reader = Arc::clone(&self.reader);
-        let read = move |own: ShardRows<'_>| reader.read(&own.any_chunk(day)?).err();
-        let failure = history::read_stored(shard, read).await.flatten();
-        failure.map_or(Ok(()), Err)
+        let read = move |own: ShardRows<'_>| Some(reader.read(&own.any_chunk(day)?).map(drop));
+        history::read_stored(shard, read).await.flatten()
     }
 
     fn due_days(&self, shard: &Shard) -> Vec<i64> {
@@ -226,7 +252,10 @@ impl ArchiveMover {
         let find = move |own: ShardRows<'_>| own.archive_work((day, &upload), &*reader);
         let work = history::read_stored(shard, find).await;
         work.unwrap_or(Ok(None))
-            .map_err(|reason| HistoryMoveError::UnreadableDay { reason })
+            .map_err(|reason| HistoryMoveError::UnreadableDay {
+                reason,
+                advice: advice(&shard.name, day),
+            })
     }
 
     /// The time before which no backup of this cluster or its predecessors has begun.
@@ -268,16 +297,25 @@ impl ArchiveMover {
     async fn check(&self) {
         let problems = &self.node.cluster.problems;
         loop {
-            let Err(error) = self.read_oldest().await else {
+            let oldest = self.archived_days().first().copied();
+            if let Some((day, shard)) = oldest
+                && let Some(Err(error)) = self.read_sample(shard, day).await
+            {
+                let reason = format!("the archive of the history cannot be read: {error}");
+                let next_step = match error {
+                    HistoryChunkError::Damaged(_) => format!(
+                        "after a change of [backup], copy the folder `history` to the new place, \
+                         and keep the key; {}",
+                        advice(&shard.name, day)
+                    ),
+                    _ => "repair the storage, or correct [backup]".to_owned(),
+                };
+                problems.report(UNREADABLE, "", reason, next_step);
+                runtime::sleep(RETRY_DELAY).await;
+            } else {
                 problems.resolve(UNREADABLE, "");
                 runtime::sleep(CHECK_INTERVAL).await;
-                continue;
-            };
-            let reason = format!("the archive of the history cannot be read: {error}");
-            let next_step = "repair the storage; after a change of [backup], copy the folder \
-                             `history` to the new place, and keep the key";
-            problems.report(UNREADABLE, "", reason, next_step.to_owned());
-            runtime::sleep(RETRY_DELAY).await;
+            }
         }
     }
 }

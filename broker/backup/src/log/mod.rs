@@ -10,6 +10,7 @@
 //! of which it has all entries.
 
 mod history;
+mod moment;
 mod object;
 mod plan;
 mod replay;

@@ -4,6 +4,7 @@
 //! holds the length of its [`Head`], the head in JSON, and the entries of each part in the format
 //! of the log.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::sync::atomic::Ordering;
 
@@ -36,6 +37,17 @@ pub(super) struct ConsistentPoint {
     /// None of the entries was applied later, epoch milliseconds.
     pub(super) at_ms: i64,
     pub(super) last_entries: LastEntries,
+    /// Nodes of earlier releases send none.
+    #[serde(default)]
+    pub(super) confirmed: Option<Confirmed>,
+}
+
+/// The leaders have confirmed that a moment has all changes that were acknowledged before a time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Confirmed {
+    pub(super) before_ms: i64,
+    /// The groups whose leaders have not.
+    pub(super) except: BTreeSet<String>,
 }
 
 /// Describes consecutive entries of one group.

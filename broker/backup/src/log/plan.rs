@@ -11,7 +11,7 @@ use super::history::{Added, History};
 use super::object::{ConsistentPoint, EntryRange, Head, LogObject, MARGIN_MS};
 use crate::archive::Archive;
 use crate::archive_error::ArchiveError;
-use crate::entry_id::LastEntries;
+use crate::entry_id::{EntryId, LastEntries};
 
 /// Objects that are read at the same time.
 pub(super) const READ_AHEAD: usize = 8;
@@ -32,6 +32,12 @@ pub struct Plan {
     /// The objects that cannot be read, in words.
     pub damaged: Vec<String>,
     until_ms: Option<i64>,
+    /// The latest confirmed time of the reached moments, by the groups that it does not cover.
+    confirmed_ms: BTreeMap<BTreeSet<String>, i64>,
+    /// See [`Plan::not_waiting_for`].
+    lost: BTreeSet<String>,
+    /// See [`Plan::only_for`].
+    only: Option<String>,
     /// The parts that follow no known entry.
     waiting_parts: Vec<EntryRange>,
     /// The moments of which entries are missing.
@@ -39,19 +45,17 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Reads the objects that a cluster has sent since `from_ms`. `backup` has the last entries of
-    /// the backup. No entry is planned that was applied after `until_ms`.
+    /// Reads the objects that a cluster has sent since `from_ms`.
     ///
     /// # Errors
     /// The storage fails.
     pub async fn read(
+        self,
         archive: &Archive,
         cluster_id: &str,
         from_ms: i64,
-        backup: &LastEntries,
-        until_ms: Option<i64>,
     ) -> Result<Plan, ArchiveError> {
-        let mut plan = Plan::new(backup, until_ms);
+        let (until_ms, mut plan) = (self.until_ms, self);
         let mut objects = archive.log_objects(cluster_id).await?;
         objects
             .retain(|object| object.sent_ms >= from_ms - MARGIN_MS && archive.has_key_of(object));
@@ -73,13 +77,44 @@ impl Plan {
         Ok(plan)
     }
 
-    fn new(backup: &LastEntries, until_ms: Option<i64>) -> Self {
+    /// An empty plan. `backup` has the last entries of the backup. No entry is planned that was
+    /// applied after `until_ms`.
+    pub fn new(backup: &LastEntries, until_ms: Option<i64>) -> Self {
         let history = |(group, last): (&String, &_)| (group.clone(), History::after(*last));
         Plan {
             histories: backup.iter().map(history).collect(),
             until_ms,
             ..Plan::default()
         }
+    }
+
+    /// Lets the other groups go on without the entries of `lost` shards, which no node could send.
+    #[must_use]
+    pub fn not_waiting_for(mut self, lost: &BTreeSet<String>) -> Self {
+        self.lost.clone_from(lost);
+        self
+    }
+
+    /// Ignores all other groups.
+    pub(crate) fn only_for(mut self, group: &str) -> Self {
+        self.only = Some(group.to_owned());
+        self
+    }
+
+    /// The time before which the backup and the plan have all acknowledged changes. `backup` has
+    /// that time for each of its groups, without the plan. `None` if it has no such group.
+    pub fn complete_ms(&self, backup: &BTreeMap<String, i64>) -> Option<i64> {
+        let oldest_ms = backup.values().min()?;
+        let added = self.histories.iter().filter(|(_, of)| of.first == 0);
+        let added = added.filter(|(group, _)| !self.lost.contains(*group));
+        let groups = backup
+            .iter()
+            .chain(added.map(|(group, _)| (group, oldest_ms)));
+        let times = groups.map(|(group, backup_ms)| {
+            let covering = (self.confirmed_ms.iter()).filter(|(except, _)| !except.contains(group));
+            covering.map(|(_, ms)| *ms).fold(*backup_ms, i64::max)
+        });
+        times.min()
     }
 
     /// The groups that get entries.
@@ -97,10 +132,18 @@ impl Plan {
         let stalled = stalled.into_iter().flat_map(|moment| self.missing(moment));
         let broken = self.waiting_parts.iter().map(|part| part.group.as_str());
         let is_short = self.until_ms.is_none() || self.reached_ms.is_none() || newest.is_some();
-        stalled.chain(broken.filter(|_| is_short)).collect()
+        stalled
+            .chain(broken.filter(|group| is_short && !self.lost.contains(*group)))
+            .collect()
     }
 
-    fn add(&mut self, head: Head) {
+    fn add(&mut self, mut head: Head) {
+        if let Some(only) = &self.only {
+            head.parts.retain(|part| part.group == *only);
+            for moment in &mut head.moments {
+                moment.last_entries.retain(|group, _| group == only);
+            }
+        }
         self.data_version = self.data_version.max(head.data_version);
         for part in head.parts {
             self.add_part(part);
@@ -146,26 +189,37 @@ impl Plan {
         if added == Added::Replacing {
             // The moments so far may have replaced entries.
             self.ends.clear();
+            self.confirmed_ms.clear();
             self.reached_ms = None;
         }
     }
 
+    fn has(&self, group: &str, entry: EntryId) -> bool {
+        self.histories
+            .get(group)
+            .is_some_and(|history| history.has(entry))
+    }
+
     /// The groups of which the copy lacks entries for `moment`.
     fn missing<'a>(&'a self, moment: &'a ConsistentPoint) -> impl Iterator<Item = &'a str> {
-        let lacking = moment.last_entries.iter().filter(|(group, last)| {
-            let history = self.histories.get(*group);
-            !history.is_some_and(|history| history.has(**last))
-        });
+        let lacking = moment
+            .last_entries
+            .iter()
+            .filter(|(group, last)| !self.has(group, **last) && !self.lost.contains(*group));
         lacking.map(|(group, _)| group.as_str())
     }
 
     /// Adds a moment of which all entries are there. The later entry of two moments in each group
     /// fits, too: each entry that it depends on is in one of them.
     fn reach(&mut self, moment: ConsistentPoint) {
+        if let Some(confirmed) = moment.confirmed {
+            let latest_ms = self.confirmed_ms.entry(confirmed.except).or_default();
+            *latest_ms = confirmed.before_ms.max(*latest_ms);
+        }
         for (group, last) in moment.last_entries {
             let first = self.histories.get(&group).map_or(0, |of| of.first);
             let end = self.ends.get(&group).copied();
-            if last.index >= first && Some(last.index) > end {
+            if last.index >= first && Some(last.index) > end && self.has(&group, last) {
                 self.ends.insert(group, last.index);
                 self.reached_ms = self.reached_ms.max(Some(moment.at_ms));
             }
@@ -177,6 +231,7 @@ impl Plan {
 mod tests {
     use super::*;
     use crate::log::history::tests::{id, part};
+    use crate::log::object::Confirmed;
 
     fn entries(last: &[(&str, u64)]) -> LastEntries {
         let last = last.iter();
@@ -192,6 +247,7 @@ mod tests {
             moments: vec![ConsistentPoint {
                 at_ms: at_s * 1000,
                 last_entries: entries(last),
+                confirmed: None,
             }],
             parts: vec![part(group, range, &[(1, range.0.saturating_sub(1))])],
         }
@@ -219,6 +275,34 @@ mod tests {
         plan.add(object("hel", (21, 26), 3, &[("hel", 26), ("osl", 17)]));
         assert_eq!(ends(&plan), [("hel", 26), ("osl", 18)]);
         assert_eq!(plan.reached_ms, Some(3000));
+    }
+
+    #[test]
+    fn the_data_are_complete_only_as_far_as_all_leaders_have_confirmed() {
+        let backup = [("hel".to_owned(), 500), ("osl".to_owned(), 500)].into();
+        let mut plan = after_backup(None);
+        plan.add(object("hel", (11, 11), 1, &[("hel", 11)]));
+        assert_eq!(plan.complete_ms(&backup), Some(500));
+        for (before_ms, except, expected_ms) in [
+            (1500, None, 1500),
+            (2500, Some("osl"), 1500),
+            (3500, Some("hel"), 2500),
+        ] {
+            let mut head = object("hel", (12, 12), 4, &[("hel", 12)]);
+            let except = except.map(str::to_owned).into_iter().collect();
+            head.moments[0].confirmed = Some(Confirmed { before_ms, except });
+            plan.add(head);
+            assert_eq!(plan.complete_ms(&backup), Some(expected_ms));
+        }
+    }
+
+    #[test]
+    fn a_lost_or_ignored_shard_does_not_hold_up_the_other_ones() {
+        let lost = after_backup(None).not_waiting_for(&["osl".to_owned()].into());
+        for mut plan in [lost, after_backup(None).only_for("hel")] {
+            plan.add(object("hel", (11, 20), 1, &[("hel", 20), ("osl", 15)]));
+            assert_eq!(ends(&plan), [("hel", 20)]);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use meridian_core::shards::{MetaMachine, StateSource, Store, decode_entry};
 use meridian_proto::raft::v1;
 use meridian_raft::{Committed, LogReplay, Restoration, StateMachine, StateReader, StateWrites};
 use meridian_shard::{FenceCatalog, META_GROUP, MemoryStore, ShardState};
-use tokio::runtime::Runtime;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::history::History;
@@ -52,7 +52,7 @@ impl LogReplayError {
 /// # Errors
 /// The storage or the data directory fails, or the entries are of a newer release.
 pub fn replay(
-    runtime: &Runtime,
+    runtime: &Handle,
     archive: &Archive,
     plan: &Plan,
     restoration: &Restoration,

@@ -10,19 +10,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_base::runtime;
-use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
-use meridian_raft::{AnyGroup, Storage, last_applied};
-use meridian_shard::{META_GROUP, fences_revision};
+use meridian_raft::{AnyGroup, Storage};
+use meridian_shard::META_GROUP;
 use prost::Message as _;
-use tokio::runtime::Handle;
 
+use super::moment::MomentSearch;
 use super::object::{ConsistentPoint, EntryRange, Head, LogSegment};
 use super::watch::Watch;
 use crate::archive::Archive;
 use crate::archive_error::ArchiveError;
-use crate::entry_id::{LastEntries, last_entries};
-use crate::progress::{ShardSources, contents};
 use crate::records::{LastBackup, LogCopyProgress, Uncopied};
 use crate::schedule_state::{BackupSchedule, POLL_INTERVAL};
 
@@ -74,6 +71,8 @@ struct LogSender {
     noted_at: Instant,
     /// Whether the next leader of a group waits for the progress.
     has_lost_lead: bool,
+    /// Whether the last search has found no new moment.
+    is_idle: bool,
 }
 
 /// An object that is ready to be sent.
@@ -107,6 +106,7 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>, every: D
         round_at: runtime::now(),
         noted_at: runtime::now(),
         has_lost_lead: false,
+        is_idle: true,
     };
     loop {
         runtime::sleep(POLL_INTERVAL).await;
@@ -116,7 +116,7 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>, every: D
         };
         let noted = last.series.progress(&sender.node);
         sender.follow(&noted);
-        sender.observe().await;
+        sender.observe(&last).await;
         watch.check(&sender.node, &noted, sender.moments.last());
         if runtime::since(sender.round_at) >= every {
             sender.round_at = runtime::now();
@@ -132,41 +132,6 @@ fn groups(node: &Node) -> impl Iterator<Item = (&str, &AnyGroup)> {
     let shards = node.shards.iter();
     let shards = shards.map(|shard| (shard.name.as_str(), &*shard.group));
     std::iter::once((META_GROUP, &**node.cluster.meta.group())).chain(shards)
-}
-
-/// The present moment; `None` while the states on this node do not fit together. As in a backup,
-/// the meta group comes last and has all fences of the shards. A shard whose source does not answer
-/// stays where it was in the moment `before`. Blocks.
-fn moment(
-    node: &Node,
-    storage: &Storage,
-    mut before: LastEntries,
-) -> io::Result<Option<ConsistentPoint>> {
-    let sources = ShardSources::of(&node.shards);
-    let Some(mut entries) = last_applied(storage, &sources.own)? else {
-        return Ok(None);
-    };
-    let own = contents(&node.shards, &sources.own).map_err(io::Error::other)?;
-    let mut fences = own.fences_revision;
-    for other in Handle::current().block_on(sources.progress_of_others(&node.shards)) {
-        fences = fences.max(other.fences_revision);
-        entries.extend(other.last_entries);
-    }
-    let has_fences = fences <= fences_revision(&StateSource(&storage.reader(META_GROUP)));
-    let meta = &[META_GROUP.to_owned()];
-    let Some(of_meta) = last_applied(storage, meta)? else {
-        return Ok(None);
-    };
-    entries.extend(of_meta);
-    before.retain(|name, _| node.shards.named(name).is_some());
-    before.extend(last_entries(entries));
-    let meta = node.cluster.meta.lock();
-    let has_shards = (meta.regions()).all(|region| before.contains_key(&region.name));
-    drop(meta);
-    Ok((has_fences && has_shards).then(|| ConsistentPoint {
-        at_ms: node.cluster.tracking.dispatch.clocks.now_ms(),
-        last_entries: before,
-    }))
 }
 
 /// Reads the entries of `wanted` groups, from the first to the last index, as far as they fit into
@@ -219,33 +184,35 @@ impl LogSender {
             if let Some(copy) = group.log_copy() {
                 copy.keep_from(noted.first_uncopied(name));
             }
-            if group.is_leader() {
+            // Without the last entries of a lost leader, no later moment could be restored.
+            let status = group.status();
+            let stands_in = status.leader.is_none() && status.voters.contains_key(&self.node.id);
+            if group.is_leader() || stands_in {
                 self.led.insert(name.to_owned());
             }
         }
     }
 
     /// Records the present moment, if it differs from the last one.
-    async fn observe(&mut self) {
+    async fn observe(&mut self, backup: &LastBackup) {
         if self.led.is_empty() {
             return;
         }
-        let (node, storage) = (Arc::clone(&self.node), self.storage.clone());
         let before = self.moments.last().map(|last| last.last_entries.clone());
-        let find = move || moment(&node, &storage, before.unwrap_or_default());
-        let found = tokio::task::spawn_blocking(find).await;
-        match found.map_err(io::Error::other).flatten() {
-            Ok(Some(moment)) => {
-                let last = self.moments.last();
-                if last.is_none_or(|last| last.last_entries != moment.last_entries) {
-                    self.moments.push(moment);
-                    let surplus = self.moments.len().saturating_sub(MOMENTS_MAX);
-                    self.moments.drain(..surplus);
-                }
-            }
-            Ok(None) => {}
-            // A shard may have been deleted meanwhile.
-            Err(error) => tracing::debug!(%error, "Could not read the progress of the shards"),
+        let settled = self.progress.uncopied.keys().chain(&backup.missing);
+        let search = MomentSearch {
+            node: Arc::clone(&self.node),
+            storage: self.storage.clone(),
+            before: before.unwrap_or_default(),
+            settled: settled.cloned().collect(),
+        };
+        // An idle cluster asks no leaders.
+        if !self.is_idle || search.changed().await.is_some() {
+            let moment = search.confirmed().await;
+            self.is_idle = moment.is_none();
+            self.moments.extend(moment);
+            let surplus = self.moments.len().saturating_sub(MOMENTS_MAX);
+            self.moments.drain(..surplus);
         }
         if !self.wanted().is_empty() {
             let mut sending = self.schedule.sending.lock();

@@ -93,6 +93,7 @@ mod tests {
         let groups = [META_GROUP, "hel", "osl"].map(|group| (group.to_owned(), id(1, 9)));
         let now = ConsistentPoint {
             at_ms: 0,
+            confirmed: None,
             last_entries: groups.into(),
         };
         let (mut watch, begun) = (Watch::new(Duration::from_secs(5)), runtime::now());

@@ -182,9 +182,15 @@ impl ApiArgs {
         self.call(method, path, body.map(str::as_bytes)).map(|_| ())
     }
 
-    /// Sends a request without a body, and returns the body of the answer while it arrives.
-    pub(super) fn stream(&self, method: &str, path: &str) -> Result<BodyReader<'static>, String> {
-        let (url, response) = self.respond(method, path, None, STREAM_TIMEOUT)?;
+    /// Sends a request, and returns the body of the answer while it arrives.
+    pub(super) fn stream(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&str>,
+    ) -> Result<BodyReader<'static>, String> {
+        let (url, response) =
+            self.respond(method, path, body.map(str::as_bytes), STREAM_TIMEOUT)?;
         if response.status().is_success() {
             return Ok(response.into_body().into_reader());
         }

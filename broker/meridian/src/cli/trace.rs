@@ -49,7 +49,7 @@ impl TraceArgs {
 }
 
 pub(super) fn run(args: &TraceArgs) -> CommandResult {
-    let lines = BufReader::new(args.api.stream("GET", &args.path())?).lines();
+    let lines = BufReader::new(args.api.stream("GET", &args.path(), None)?).lines();
     let mut count = 0;
     for line in lines {
         let line = line.map_err(|error| format!("the trace was interrupted: {error}"))?;

@@ -58,17 +58,22 @@ pub(super) fn run(args: &CreateArgs) -> CommandResult {
         name,
         manifest,
         added_bytes,
+        read_bytes,
     } = created.map_err(|error| error.to_string())?;
 
     let body = serde_json::json!({ "taken_at": manifest.taken_at }).to_string();
-    if let Err(error) = args.api.send("PUT", "/api/v1/backup", Some(&body)) {
+    if !manifest.gaps.is_empty() {
+        super::warn_of_gaps(&manifest);
+    } else if let Err(error) = args.api.send("PUT", "/api/v1/backup", Some(&body)) {
         print_stderr!(
             "meridian: the backup is complete, but meridian_backup_age_seconds does not count it: {}",
             printable(&error)
         );
     }
     if args.api.json {
-        print_stdout!("{}", super::described(&name, &manifest));
+        let mut backup = super::described(&name, &manifest);
+        backup["read_bytes"] = read_bytes.into();
+        print_stdout!("{backup}");
         return Ok(());
     }
     print_stdout!(
@@ -97,9 +102,10 @@ fn store(
     received: &AtomicU64,
 ) -> Result<Created, CreationError> {
     let creation = runtime.block_on(Creation::begin(Arc::clone(archive), args.full))?;
+    let body = serde_json::json!({ "known_days": creation.known_days().to_string() }).to_string();
     std::thread::scope(|scope| {
         let (frames, mut ready) = mpsc::channel(FRAMES_MAX);
-        scope.spawn(move || receive(&args.api, &frames, received));
+        scope.spawn(move || receive(&args.api, &body, &frames, received));
         let frames = stream::poll_fn(move |context| ready.poll_recv(context));
         runtime.block_on(creation.run(frames.boxed()))
     })
@@ -108,10 +114,11 @@ fn store(
 /// Reads the backup from the node, as fast as it is stored.
 fn receive(
     api: &ApiArgs,
+    body: &str,
     frames: &mpsc::Sender<Result<Frame, CreationError>>,
     received: &AtomicU64,
 ) {
-    let mut stream = match api.stream("POST", "/api/v1/backup") {
+    let mut stream = match api.stream("POST", "/api/v1/backup", Some(body)) {
         Ok(stream) => stream,
         Err(reason) => {
             // The receiver has failed itself if it is gone.

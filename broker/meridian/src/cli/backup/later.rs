@@ -48,16 +48,15 @@ impl LaterArgs {
         }
     }
 
-    /// Applies the changes that the arguments ask for. Returns the time of the last one and the
-    /// groups that have changed, if any has.
+    /// Applies the changes that the arguments ask for. Returns their plan.
     pub(super) fn apply(
         &self,
         runtime: &Runtime,
         (archive, chosen): (&Archive, &Chosen),
         restoration: &Restoration,
-    ) -> Result<Option<(i64, Vec<String>)>, String> {
+    ) -> Result<Plan, String> {
         if self.no_log {
-            return Ok(None);
+            return Ok(Plan::default());
         }
         // An operator names an older backup because of a mistake, which the log has, too.
         if chosen.is_named && self.until.is_none() {
@@ -65,7 +64,7 @@ impl LaterArgs {
                 "The changes after a named backup are left out. --until TIME or --until latest \
                  would add them."
             );
-            return Ok(None);
+            return Ok(Plan::default());
         }
         let manifest = &chosen.manifest;
         let groups: Vec<String> = manifest.groups().into_iter().map(str::to_owned).collect();
@@ -73,16 +72,17 @@ impl LaterArgs {
         let restored = restored.map_err(|error| error.to_string())?;
         let restored = last_entries(restored.ok_or("the backup has a group without a state")?);
         let (cluster_id, from_ms) = (&manifest.origin.cluster_id, chosen.log_from_ms);
-        let plan = Plan::read(archive, cluster_id, from_ms, &restored, self.until_ms());
+        let plan = Plan::new(&restored, self.until_ms()).not_waiting_for(&manifest.gaps.missing);
+        let plan = plan.read(archive, cluster_id, from_ms);
         let plan = runtime.block_on(plan).map_err(|error| error.to_string())?;
         for line in faults(&plan).iter().flat_map(|faults| faults.lines()) {
             print_stderr!("meridian: {}", printable(line));
         }
-        let Some(reached_ms) = plan.reached_ms else {
-            return Ok(None);
-        };
-        replay(runtime, archive, &plan, restoration).map_err(|error| error.to_string())?;
-        Ok(Some((reached_ms, plan.groups())))
+        if plan.reached_ms.is_some() {
+            replay(runtime.handle(), archive, &plan, restoration)
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(plan)
     }
 }
 

@@ -3,17 +3,19 @@
 //! `meridian_backup` stores and reads them.
 
 mod create;
+mod give_up;
 mod later;
 mod owner;
 mod place;
 mod restore;
 mod schedule;
+mod verify;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use meridian_backup::{Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text};
+use meridian_backup::{Archive, KEEP_AGE_MIN, Manifest, RetentionRules, prune};
 use meridian_config::units;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -38,9 +40,18 @@ pub(super) enum BackupCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Read a whole backup and the copy of the log after it, and compare them with their checksums.
-    /// Exit code 1 if a file is damaged or missing
-    Verify(BackupArgs),
+    /// Read a whole backup, the copy of the log after it and the archive of the history, and
+    /// compare them with their checksums. Exit code 1 if a file is damaged or missing
+    Verify {
+        #[command(flatten)]
+        backup: BackupArgs,
+        /// Do not read the archive of the history
+        #[arg(long)]
+        no_archive: bool,
+    },
+    /// Give up the positions of an archived day whose objects are damaged or missing, so that
+    /// questions about that day are answered again
+    GiveUp(give_up::GiveUpArgs),
     /// Delete old backups, and the data that no other backup needs. The newest backup of each
     /// cluster stays
     Prune {
@@ -89,7 +100,8 @@ pub(super) fn run(command: &BackupCommand) -> CommandResult {
     match command {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::List { place, json } => list(place, *json),
-        BackupCommand::Verify(args) => verify(args),
+        BackupCommand::Verify { backup, no_archive } => verify::run(backup, !no_archive),
+        BackupCommand::GiveUp(args) => give_up::run(args),
         BackupCommand::Prune {
             place,
             keep,
@@ -109,9 +121,15 @@ fn described(name: &str, manifest: &Manifest) -> Value {
     json!({
         "name": name, "taken_at": manifest.taken_at, "bytes": manifest.bytes(), "node": origin.node,
         "cluster_id": origin.cluster_id, "release": origin.release, "left_out": manifest.left_out,
-        "encrypted": manifest.key.is_some(),
+        "encrypted": manifest.key.is_some(), "gaps": manifest.gaps,
         "devices": manifest.summary.as_ref().map(|summary| summary.devices),
     })
+}
+
+fn warn_of_gaps(manifest: &Manifest) {
+    for gap in manifest.gaps.in_words() {
+        print_stderr!("meridian: {}", printable(&gap));
+    }
 }
 
 /// An element of `backup list --json`.
@@ -151,6 +169,9 @@ fn list(place: &PlaceArgs, json: bool) -> CommandResult {
                 archive.can_read(manifest).to_string(),
             ];
             print_stdout!("{}", cells.join("\t"));
+            for gap in manifest.gaps.in_words() {
+                print_stderr!("meridian: {}: {}", printable(name), printable(&gap));
+            }
         }
         if (listed.backups.iter()).any(|(_, manifest)| !archive.can_read(manifest)) {
             print_stderr!(
@@ -177,50 +198,6 @@ fn while_reading<T>(
         bytes => format!("{action}: {} MB of the log read", bytes >> 20),
     };
     with_progress(state, act)
-}
-
-fn verify(args: &BackupArgs) -> CommandResult {
-    let (archive, name) = args.open()?;
-    let runtime = super::runtime()?;
-    let found = runtime.block_on(archive.find(name));
-    let (name, manifest) = found.map_err(|error| error.to_string())?;
-    let damaged = while_reading("verifying", (&archive, &manifest), || {
-        runtime.block_on(archive.verify(&manifest))
-    });
-    if !damaged.is_empty() {
-        return Err(format!(
-            "{}\nOther backups can have the same data. Create the next one with --full.",
-            damaged.join("\n")
-        ));
-    }
-    print_stdout!(
-        "{}/{}: {} with {}, all unchanged",
-        printable(archive.place()),
-        printable(&name),
-        counted(manifest.files.len() as u64, "file"),
-        counted(manifest.bytes(), "byte")
-    );
-    let Some(summary) = &manifest.summary else {
-        return Ok(());
-    };
-    let (cluster_id, from_ms) = (&manifest.origin.cluster_id, manifest.begun_ms());
-    let plan = Plan::read(&archive, cluster_id, from_ms, &summary.last_entries, None);
-    let plan = while_reading("verifying", (&archive, &manifest), || {
-        runtime.block_on(plan)
-    });
-    let plan = plan.map_err(|error| error.to_string())?;
-    if let Some(reached_ms) = plan.reached_ms {
-        print_stdout!(
-            "The copy of the log continues it until {}",
-            time_text(reached_ms)
-        );
-    }
-    match later::faults(&plan) {
-        Some(faults) => Err(format!(
-            "{faults}\nA newer backup does not need these entries."
-        )),
-        None => Ok(()),
-    }
 }
 
 fn delete_old(place: &PlaceArgs, rules: RetentionRules<'_>) -> CommandResult {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use meridian_backup::{
-    Archive, Chosen, CopyError, FileContent, StoredFile, ancestry_entry, choose, time_text,
+    Archive, Chosen, CopyError, FileContent, Plan, StoredFile, ancestry_entry, choose, time_text,
 };
 use meridian_base::clock::wall_ms;
 use meridian_cluster::{Beginning, adopt_identity};
@@ -60,12 +60,15 @@ impl RestoreArgs {
             printable(archive.place()),
             printable(&chosen.name)
         );
+        super::warn_of_gaps(&chosen.manifest);
+        let mut taken = chosen.take_lacking_shards();
         if self.replace_damaged {
             let replaced = runtime.block_on(chosen.replace_damaged(&archive));
-            let replaced = replaced.map_err(|error| error.to_string())?;
-            for line in replaced.iter().flat_map(|text| text.lines()) {
-                print_stdout!("{}", printable(line));
-            }
+            taken.extend(replaced.map_err(|error| error.to_string())?);
+        }
+        taken.extend(chosen.take_lacking_days());
+        for line in taken.iter().flat_map(|text| text.lines()) {
+            print_stdout!("{}", printable(line));
         }
         Ok((archive, chosen))
     }
@@ -90,7 +93,7 @@ pub(super) fn run(args: &RestoreArgs) -> CommandResult {
             Beginning::WithoutLog,
         )?;
     }
-    let (id, node, reached_ms) = super::while_reading("restoring", (&archive, manifest), || {
+    let (id, node, plan) = super::while_reading("restoring", (&archive, manifest), || {
         fill(&runtime, (&archive, &chosen), args, &config)
     })?;
     let written = std::mem::take(&mut auth_files.written);
@@ -108,11 +111,7 @@ pub(super) fn run(args: &RestoreArgs) -> CommandResult {
         let path = printable(&path.display().to_string());
         print_stdout!("{path} exists, so it was not replaced by the one of the backup");
     }
-    let taken_at = reached_ms.map_or_else(|| printable(&manifest.taken_at), time_text);
-    print_stdout!(
-        "Node {node} has the data of {taken_at} in {}. Start it.",
-        printable(&data_dir.display().to_string())
-    );
+    print_time(node, data_dir, &chosen, &plan);
     if config.cluster.options.is_some() {
         print_stdout!(
             "It is the only member of the new cluster {id}. Then start other nodes with empty data\n\
@@ -131,14 +130,32 @@ pub(super) fn run(args: &RestoreArgs) -> CommandResult {
     Ok(())
 }
 
+/// Prints a time before which no acknowledged change is missing, and its exceptions.
+fn print_time(node: NodeId, data_dir: &Path, chosen: &Chosen, plan: &Plan) {
+    let manifest = &chosen.manifest;
+    let complete_ms = (plan.complete_ms(&chosen.complete_ms)).unwrap_or(manifest.begun_ms());
+    print_stdout!(
+        "Node {node} has the data of {} in {}. Start it.",
+        time_text(complete_ms),
+        printable(&data_dir.display().to_string())
+    );
+    if let Some(reached_ms) = plan.reached_ms.filter(|ms| *ms > complete_ms) {
+        let time = time_text(reached_ms);
+        print_stdout!("It also has later changes until {time}, but perhaps not all of them.");
+    }
+    for group in manifest.gaps.groups() {
+        print_stdout!("The data of {} may be older.", printable(group));
+    }
+}
+
 /// Writes the data directory, completely or not at all. Returns the new cluster, the number of its
-/// node, and the time of the last change from the copy of the log.
+/// node, and the changes from the copy of the log.
 fn fill(
     runtime: &Runtime,
     (archive, chosen): (&Archive, &Chosen),
     args: &RestoreArgs,
     config: &Config,
-) -> Result<(ClusterId, NodeId, Option<i64>), String> {
+) -> Result<(ClusterId, NodeId, Plan), String> {
     let manifest = &chosen.manifest;
     let data_dir = &config.node.data_dir;
     if data_dir.exists() && !geteuid().is_root() {
@@ -156,31 +173,34 @@ fn fill(
         let release = &manifest.origin.release;
         format!("the backup is of a newer release: {error}; use the release {release}")
     })?;
-    let mut groups = BTreeSet::new();
     for file in &manifest.files {
-        let FileContent::Group(group) = &file.content else {
-            continue;
-        };
-        let path = data_dir.join("restored-file");
-        let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-        let mut out = File::create(&path).map_err(failed)?;
-        copy(runtime, (archive, chosen), file, &mut out)?;
-        let added = restoration.add(group, &path);
-        added.map_err(|error| format!("{}: {error}", file.content))?;
-        std::fs::remove_file(&path).map_err(failed)?;
-        groups.insert(group.clone());
+        let added = archive.restore_file(runtime.handle(), file, &restoration);
+        added.map_err(|error| explained(runtime, (archive, chosen), file, error))?;
     }
+    let mut groups = BTreeSet::from_iter(manifest.groups().into_iter().map(str::to_owned));
     if !groups.contains(META_GROUP) {
         return Err(format!("the backup lacks the group {META_GROUP}"));
     }
-    let changed = args.later.apply(runtime, (archive, chosen), &restoration)?;
-    let (reached_ms, changed) = changed.unzip();
-    groups.extend(changed.unwrap_or_default());
+    let plan = args.later.apply(runtime, (archive, chosen), &restoration)?;
+    groups.extend(plan.groups());
+    for shard in &manifest.gaps.missing {
+        if groups.insert(shard.clone()) {
+            print_stdout!(
+                "No backup has the shard {}, so it begins empty.",
+                printable(shard)
+            );
+            restoration
+                .add_empty(shard)
+                .map_err(|error| error.to_string())?;
+        }
+    }
+    let marked = manifest.mark_lacking_days(&restoration);
+    marked.map_err(|error| error.to_string())?;
     fit_together(&restoration, &groups).map_err(|error| error.to_string())?;
     let storage = restoration.storage();
     let (id, own) = begin_cluster(runtime, (storage, chosen), &args.force, config)?;
     restoration.finish().map_err(|error| error.to_string())?;
-    Ok((id, own, reached_ms))
+    Ok((id, own, plan))
 }
 
 /// Makes the restored data those of a new cluster. Returns it, and the number of its node.
@@ -225,21 +245,20 @@ fn begin_cluster(
     Ok((id, own))
 }
 
-/// Copies a file of the backup to `out`. If it is damaged, the error names the ways out.
-fn copy(
+/// Says why a file of the backup was not copied. If it is damaged, the text names the ways out.
+fn explained(
     runtime: &Runtime,
     (archive, chosen): (&Archive, &Chosen),
     file: &StoredFile,
-    out: &mut File,
-) -> CommandResult {
-    let copied = runtime.block_on(archive.copy(file, out));
-    copied.map_err(|error| match error {
+    error: CopyError,
+) -> String {
+    match error {
         CopyError::Damaged(damage) => {
             let advice = runtime.block_on(chosen.advice(archive));
             format!("{damage} (a part of {})\n{advice}", file.content)
         }
         CopyError::Archive(_) | CopyError::Output(_) => error.to_string(),
-    })
+    }
 }
 
 /// Lets each shard continue behind the events that sessions of other shards have already.
@@ -341,7 +360,8 @@ impl AuthFiles {
             let unfinished = unfinished(&path);
             let mut out = File::create(&unfinished).map_err(failed)?;
             self.written.push(unfinished.clone());
-            copy(runtime, (archive, chosen), file, &mut out)?;
+            let copied = runtime.block_on(archive.copy(file, &mut out));
+            copied.map_err(|error| explained(runtime, (archive, chosen), file, error))?;
             out.flush().and_then(|()| out.sync_all()).map_err(failed)?;
             std::fs::rename(&unfinished, &path).map_err(failed)?;
             self.written.pop();

@@ -4,6 +4,7 @@
 //! A *chunk* has the positions and checkpoints of some devices on one day, and never changes. The
 //! state keeps one row for each device and day, which names its chunk.
 
+mod index;
 mod rows;
 mod work;
 

@@ -12,9 +12,9 @@ use crate::keys::{ARCHIVE_GARBAGE, HISTORY_DAY};
 use crate::log;
 
 /// A chunk is complete with this size. A question about one device reads a whole chunk.
-const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks of one command.
-const CHUNKS_MAX: usize = 16;
+pub(super) const CHUNKS_MAX: usize = 16;
 /// A larger day of one device stays on the nodes, because a chunk must fit into memory.
 const DEVICE_BYTES_MAX: usize = 64 << 20;
 /// Erased devices that one command looks for.
