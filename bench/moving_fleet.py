@@ -42,13 +42,8 @@ def free_ports(count: int) -> list[int]:
         return [one.getsockname()[1] for one in sockets]
 
 
-@contextlib.contextmanager
-def running(program: pathlib.Path, folder: pathlib.Path, settings: str = "",
-            memory_bytes: int | None = None, number: int = 1) -> Iterator[Broker]:
-    """Runs a broker with its data in `folder`. `settings`: further sections of its file.
-    `memory_bytes`: see `memory_limit`."""
-    if not program.exists():
-        sys.exit(f"{program} is missing: run make optimised")
+def configure(folder: pathlib.Path, settings: str, number: int = 1) -> tuple[int, int]:
+    """Writes the file of a broker, and returns its ports for MQTT and HTTP."""
     tcp, ws, http = free_ports(3)
     (folder / "meridian.toml").write_text(f"""
 [node]
@@ -63,6 +58,17 @@ bind = "127.0.0.1:{http}"
 [sharding]
 regions = ["bench"]
 {settings}""")
+    return tcp, http
+
+
+@contextlib.contextmanager
+def running(program: pathlib.Path, folder: pathlib.Path, settings: str = "",
+            memory_bytes: int | None = None, number: int = 1) -> Iterator[Broker]:
+    """Runs a broker with its data in `folder`. `settings`: further sections of its file.
+    `memory_bytes`: see `memory_limit`."""
+    if not program.exists():
+        sys.exit(f"{program} is missing: run make optimised")
+    tcp, http = configure(folder, settings, number)
     with open(folder / "log", "w") as log:
         command = [str(program), "serve", "-c", str(folder / "meridian.toml")]
         process = subprocess.Popen(command, stdout=log, stderr=log)
