@@ -83,6 +83,7 @@ def test_the_archive_goes_on_past_a_damaged_object_which_is_found_and_given_up(t
         assert verified.returncode == 1 and damaged.name in verified.stderr, verified.stdout
         date = time.strftime("%F", time.gmtime((TODAY - 6) * DAY_S))
         assert f"backup give-up hel {date}" in verified.stderr
+        assert "all changes that were acknowledged before" in verified.stdout
 
         node.start()
         until(lambda: f"backup give-up hel {date}" in problems(node))

@@ -42,7 +42,7 @@ const FIRST_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Gets the key and the value of a row.
-type VisitRow<'a> = &'a mut (dyn FnMut(&[u8], &[u8]) + Send);
+type VisitBackupRow<'a> = &'a mut (dyn FnMut(&[u8], &[u8]) + Send);
 
 /// Where backups are kept.
 #[derive(Debug, Clone)]
@@ -429,7 +429,7 @@ impl Archive {
     }
 
     /// The same, and visits the key and the value of each row of the shards.
-    pub async fn verify_rows(&self, manifest: &Manifest, visit: VisitRow<'_>) -> Vec<String> {
+    pub async fn verify_rows(&self, manifest: &Manifest, visit: VisitBackupRow<'_>) -> Vec<String> {
         let mut damaged = Vec::new();
         for file in &manifest.files {
             damaged.extend(match file.content.group() {
@@ -444,7 +444,7 @@ impl Archive {
     pub(crate) async fn verify_file(
         &self,
         file: &StoredFile,
-        mut visit: Option<VisitRow<'_>>,
+        mut visit: Option<VisitBackupRow<'_>>,
     ) -> Vec<String> {
         let mut damaged = Vec::new();
         let (mut check, mut rows) = (ExportCheck::default(), ExportRows::default());

@@ -61,9 +61,9 @@ impl Manifest {
     }
 }
 
-/// Of `newest` and the `older` backups, newest first, returns the older one with the most entries
-/// of `group` if it has more than `newest`. Also returns the time from which the group needs the
-/// copy of the log: that of the last backup at which the group had a leader.
+/// Returns the one of the `older` backups, which are sorted from new to old, that has the most
+/// entries of `group`, if it has more than `newest`. Also returns the time from which the group
+/// needs the copy of the log: that of the last backup at which the group had a leader.
 pub(crate) fn best_of<'a>(
     group: &str,
     newest: &Manifest,

@@ -1,7 +1,7 @@
 //! Finds a moment at which a restoration can end, and the time up to which it lacks nothing.
 //!
-//! `replicas ─► **moment** ─► sender`. A replica may lag by seconds, so the time at which it is read
-//! says nothing about the acknowledged changes. Only the leaders know these.
+//! `replicas ─► **moment** ─► sender`. A replica may lag by seconds, so the time at which it is
+//! read says nothing about the acknowledged changes. Only the leaders know these.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,7 +16,7 @@ use meridian_raft::{Storage, last_applied};
 use meridian_shard::{META_GROUP, fences_revision};
 use tokio::runtime::Handle;
 
-use super::object::{Confirmed, ConsistentPoint};
+use super::object::{ConfirmedTime, ConsistentPoint};
 use crate::entry_id::{LastEntries, last_entries};
 use crate::progress::{ShardSources, contents};
 
@@ -74,7 +74,7 @@ impl MomentSearch {
                 except.insert(name.clone());
             }
         }
-        moment.confirmed = Some(Confirmed { before_ms, except });
+        moment.confirmed = Some(ConfirmedTime { before_ms, except });
         Some(moment)
     }
 }

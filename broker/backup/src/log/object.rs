@@ -39,12 +39,12 @@ pub(super) struct ConsistentPoint {
     pub(super) last_entries: LastEntries,
     /// Nodes of earlier releases send none.
     #[serde(default)]
-    pub(super) confirmed: Option<Confirmed>,
+    pub(super) confirmed: Option<ConfirmedTime>,
 }
 
 /// The leaders have confirmed that a moment has all changes that were acknowledged before a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Confirmed {
+pub(super) struct ConfirmedTime {
     pub(super) before_ms: i64,
     /// The groups whose leaders have not.
     pub(super) except: BTreeSet<String>,

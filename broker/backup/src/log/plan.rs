@@ -231,7 +231,7 @@ impl Plan {
 mod tests {
     use super::*;
     use crate::log::history::tests::{id, part};
-    use crate::log::object::Confirmed;
+    use crate::log::object::ConfirmedTime;
 
     fn entries(last: &[(&str, u64)]) -> LastEntries {
         let last = last.iter();
@@ -290,7 +290,7 @@ mod tests {
         ] {
             let mut head = object("hel", (12, 12), 4, &[("hel", 12)]);
             let except = except.map(str::to_owned).into_iter().collect();
-            head.moments[0].confirmed = Some(Confirmed { before_ms, except });
+            head.moments[0].confirmed = Some(ConfirmedTime { before_ms, except });
             plan.add(head);
             assert_eq!(plan.complete_ms(&backup), Some(expected_ms));
         }

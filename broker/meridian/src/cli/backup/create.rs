@@ -54,13 +54,18 @@ pub(super) fn run(args: &CreateArgs) -> CommandResult {
             }
         }
     }
+    report(args, &archive, created.map_err(|error| error.to_string())?);
+    Ok(())
+}
+
+/// Tells the cluster and the operator about a new backup.
+fn report(args: &CreateArgs, archive: &Archive, created: Created) {
     let Created {
         name,
         manifest,
         added_bytes,
         read_bytes,
-    } = created.map_err(|error| error.to_string())?;
-
+    } = created;
     let body = serde_json::json!({ "taken_at": manifest.taken_at }).to_string();
     if !manifest.gaps.is_empty() {
         super::warn_of_gaps(&manifest);
@@ -74,7 +79,7 @@ pub(super) fn run(args: &CreateArgs) -> CommandResult {
         let mut backup = super::described(&name, &manifest);
         backup["read_bytes"] = read_bytes.into();
         print_stdout!("{backup}");
-        return Ok(());
+        return;
     }
     print_stdout!(
         "{}/{}: {}, {} of them new",
@@ -91,7 +96,6 @@ pub(super) fn run(args: &CreateArgs) -> CommandResult {
             "Not encrypted: messages, positions and hashes of passwords. See --key-file."
         );
     }
-    Ok(())
 }
 
 /// Stores the data of the node. Counts their bytes in `received`.
