@@ -27,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".meridian.log.v1.Event.body.correction")
         .boxed(".meridian.log.v1.Command.body.repair")
         .boxed(".meridian.log.v1.MetaEntry.change_accounts")
+        .boxed(".meridian.log.v1.MetaEntry.erase_former_fences")
         .boxed(".meridian.log.v1.ChangeHistory.archived")
         .compile_fds(descriptors)?;
     Ok(())

@@ -105,7 +105,7 @@ class Client:
     """A client of Paho with MQTT 5.0. `code` is the reason code of its CONNACK."""
 
     def __init__(self, node: Node, user: str, client_id: str = "", persistent: bool = False,
-                 will: tuple[str, str] | None = None) -> None:
+                 will: tuple[str, str] | None = None, will_delay_s: int = 0) -> None:
         self.messages: list[mqtt.MQTTMessage] = []
         self.end_code: int | None = None
         self.acks: queue.Queue[Any] = queue.Queue()
@@ -118,7 +118,9 @@ class Client:
         self.paho.on_message = lambda *event: self.messages.append(event[2])
         self.paho.on_disconnect = self.note_end
         if will:
-            self.paho.will_set(*will, qos=1)
+            delayed = Properties(PacketTypes.WILLMESSAGE)
+            delayed.WillDelayInterval = will_delay_s
+            self.paho.will_set(*will, qos=1, properties=delayed)
         properties = Properties(PacketTypes.CONNECT)
         properties.SessionExpiryInterval = 3600 if persistent else 0
         properties.RequestResponseInformation = 1

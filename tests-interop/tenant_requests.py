@@ -113,7 +113,7 @@ CLOSED = """
 listNodes changeNode promote rebalance listProblems addRegion removeRegion listShards splitShard
 transferShard verifyShard moveShard listSinks pauseSink resumeSink replaySink stopReplay testSink
 getBackupSchedule createBackup noteBackup reload traceClient putTenant removeTenant
-changeCopies getClusterLoad getClusterActivity
+changeCopies getClusterLoad getClusterActivity getScrub scrub
 """.split()
 
 # Tests of their own make these calls.

@@ -2,6 +2,7 @@
 
 mod deletion;
 mod options;
+mod scrub;
 mod slot;
 pub(crate) mod stand_in;
 mod start;

@@ -53,7 +53,7 @@ pub use replica::snapshot::ExportCheck;
 pub use replica::status::GroupStatus;
 pub use replica::term_starts::Fork;
 pub use state_machine::{Committed, StateMachine};
-pub use storage::{GroupInit, StateReader, StateWrites, Storage, StorageOptions};
+pub use storage::{GroupInit, ScrubError, StateReader, StateWrites, Storage, StorageOptions};
 pub use transport::{
     BindError, CertificateFault, DIALLED_ITSELF, ExpectedBy, Handler, NodeTlsError, PeerStatus,
     RequestError, Transport, TransportOptions, TransportTls, pem_mistake,

@@ -11,6 +11,7 @@ mod lineage;
 mod open;
 pub(crate) mod open_checks;
 mod ownership;
+mod scrub;
 pub(crate) mod stand_in;
 mod state;
 mod vacancies;
@@ -21,6 +22,7 @@ use std::thread::{self, JoinHandle};
 pub use open::StorageOptions;
 pub use ownership::GroupInit;
 use rocksdb::{Direction, FlushOptions, IteratorMode};
+pub use scrub::ScrubError;
 pub use state::{StateReader, StateWrites};
 
 use crate::database::collected::StateWriter;

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use meridian_fleet::push::{self, BrowserReport, BrowserRequest};
+use meridian_fleet::push::{self, BrowserReport, BrowserRequest, PasswordMark};
 use meridian_gateways::http::{HttpProblem, read_body};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -62,8 +62,8 @@ pub(crate) async fn list(
 ///
 /// `push.hosts` must allow its push service. The browser gets the alerts of the regions that the
 /// user sees. An alert that is older than an hour is not sent. A subscription ends when the browser
-/// unsubscribes, and when its user loses the role. If the user has no password here, it also
-/// ends 30 days after the last request.
+/// unsubscribes, and when its user is removed, loses the role or gets a new password. If the user
+/// has no password here, it also ends 30 days after the last request.
 #[utoipa::path(
     post, path = "/api/v1/push/subscriptions", operation_id = "subscribeBrowser",
     request_body = BrowserRequest,
@@ -87,9 +87,11 @@ pub(crate) async fn subscribe(
         let detail = "a named token cannot subscribe a browser: sign in as a user";
         return Err(HttpProblem::forbidden(detail));
     }
+    // The password may change while the body arrives.
+    let password = PasswordMark::of(&api.node.broker.auth, caller.scope().user());
     let body = read_body(body, BODY_BYTES_MAX).await?;
     let wanted: BrowserRequest = request::object(&body)?;
-    let browser = push::subscribe(&api.node, caller.scope(), options, wanted).await?;
+    let browser = push::subscribe(&api.node, caller.scope(), password, options, wanted).await?;
     Ok((Extension(AuditedObject(browser.id.clone())), Json(browser)))
 }
 

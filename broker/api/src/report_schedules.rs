@@ -23,6 +23,9 @@ use crate::{Api, ApiState};
 pub(crate) struct SavedReportSchedule {
     id: String,
     settings: ReportSchedule,
+    /// The user that saved it last, also after the removal of that user; null if it is unknown.
+    #[schema(required)]
+    by: Option<String>,
     /// The recipients whose last mails have failed.
     failures: Vec<DeliveryFailure>,
 }
@@ -37,6 +40,7 @@ fn answer(
     SavedReportSchedule {
         id: schedule.id().to_owned(),
         settings: schedule.settings().clone(),
+        by: schedule.by.clone(),
         failures: schedule_failures(&api.node, caller.scope(), schedule),
     }
 }

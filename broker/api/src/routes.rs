@@ -66,6 +66,7 @@ pub(crate) fn guarded() -> Routes {
         "customers": links::list, links::add, links::revoke;
         "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
         "devices": devices::figures::list, forget::forget_silent, forget::forget;
+        "devices": forget::scrub_status, forget::scrub;
         "devices": commands::list, commands::send, commands::withdraw;
         "jobs": jobs::list, jobs::add, jobs::get, jobs::list_devices, jobs::cancel;
         "jobs": jobs::preview;

@@ -18,6 +18,10 @@ use crate::tenants::{Tenant, TenantRecord, TenantTable};
 /// Users that a search reads under the lock at a time.
 const LOCKED_USERS_MAX: usize = 1000;
 
+/// The removed accounts that may still have data, such as `user/ann`, each with the revision
+/// before its removal.
+pub type RemovalMarks = BTreeMap<String, u64>;
+
 /// Users, tokens and tenants that are set or deleted together.
 #[derive(Debug, Default)]
 pub struct AccountChanges {
@@ -27,6 +31,8 @@ pub struct AccountChanges {
     pub tokens: Vec<(Arc<str>, Option<TokenRecord>)>,
     /// By name. The record of a tenant is never deleted.
     pub tenants: Vec<(Arc<str>, TenantRecord)>,
+    /// See [`RemovalMarks`]; `None` deletes the mark.
+    pub removal_marks: Vec<(String, Option<u64>)>,
     /// From now on, the HTTP API requires credentials.
     pub requires_sign_in: bool,
 }
@@ -37,6 +43,7 @@ struct AccountTables {
     admins: BTreeSet<Arc<str>>,
     tokens: BTreeMap<Arc<str>, Arc<NamedToken>>,
     tenants: TenantTable,
+    removal_marks: RemovalMarks,
     requires_sign_in: bool,
 }
 
@@ -46,6 +53,12 @@ impl AccountTables {
         let mut has_withdrawn = !changes.tenants.is_empty();
         for (name, record) in changes.tenants {
             self.tenants.set(name, record);
+        }
+        for (account, revision) in changes.removal_marks {
+            match revision {
+                Some(revision) => self.removal_marks.insert(account, revision),
+                None => self.removal_marks.remove(&account),
+            };
         }
         self.requires_sign_in |= changes.requires_sign_in;
         for (name, user) in changes.users {
@@ -146,6 +159,26 @@ impl ClusterAccounts {
         let tables = self.tables.read();
         let all = tables.tenants.by_name.values();
         all.filter(|tenant| !tenant.removed).cloned().collect()
+    }
+
+    /// The other tenants.
+    #[must_use]
+    pub fn removed_tenants(&self) -> Vec<Arc<Tenant>> {
+        let tables = self.tables.read();
+        let all = tables.tenants.by_name.values();
+        all.filter(|tenant| tenant.removed).cloned().collect()
+    }
+
+    /// See [`RemovalMarks`].
+    #[must_use]
+    pub fn removal_marks(&self) -> RemovalMarks {
+        self.tables.read().removal_marks.clone()
+    }
+
+    /// Whether `account` is among the [`RemovalMarks`].
+    #[must_use]
+    pub fn has_removal_mark(&self, account: &str) -> bool {
+        self.tables.read().removal_marks.contains_key(account)
     }
 
     /// The records of all tenants, also of the removed ones.

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
-pub use accounts::{AccountChanges, ClusterAccounts};
+pub use accounts::{AccountChanges, ClusterAccounts, RemovalMarks};
 use bytes::Bytes;
 pub use cluster_user::ClusterUser;
 pub use error::LoginError;

@@ -52,6 +52,9 @@ pub struct TenantRecord {
     pub suspended: bool,
     /// See [`Tenant::removed`].
     pub removed: bool,
+    /// Whether its removal also erases its devices, their history and its messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub erases_devices: bool,
 }
 
 /// A tenant, as it is in force.

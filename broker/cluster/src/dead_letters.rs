@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use meridian_core::call::CallError;
 use meridian_core::dead_letters::erase_dead_letters;
-use meridian_core::shards::Shard;
 use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -72,10 +71,9 @@ impl DeadLetterEraser {
         for shard in shards.iter().filter(|shard| !shard.has_replica()) {
             shard.tail.drop_below(shard.tail.head());
         }
-        if !shards.iter().all(Shard::has_replica) {
-            let judged = &self.tracking.dispatch.fix_history;
-            devices.iter().for_each(|device| judged.forget(device));
-        }
+        // No shard knows a device whose fixes were all refused.
+        let judged = &self.tracking.dispatch.fix_history;
+        devices.iter().for_each(|device| judged.forget(device));
     }
 
     /// Deletes the events of the devices with these keys from the dead letters of this node.

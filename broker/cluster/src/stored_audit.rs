@@ -111,7 +111,12 @@ fn table(node: &Member) -> Table<'_, AuditBatch> {
 /// A repetition begins with the same entry, and so replaces a record whose write seemed to fail.
 async fn store(node: &Member, batch: &[Entry]) -> Result<(), TableError> {
     let (first, last) = (&batch[0], &batch[batch.len() - 1]);
-    let exists = |tenant: &str| node.agreed.accounts().tenant(tenant).is_some();
+    let exists = |tenant: &str| {
+        node.agreed
+            .accounts()
+            .tenant(tenant)
+            .is_some_and(|it| !it.removed)
+    };
     if first.tenant.as_deref().is_none_or(exists) {
         let id = format!("{}{:013}-{}", list_id(first), first.ts, first.id);
         table(node).put(&id, |_| AuditBatch(batch.to_vec())).await?;

@@ -45,6 +45,10 @@ impl ReadRecords {
                 ..TenantRecord::default()
             });
             self.users.tenants.push((name.into(), record));
+        } else if let Some(account) = key.strip_prefix(accounts::REMOVAL) {
+            self.users
+                .removal_marks
+                .push((account.into(), read(key, json)));
         } else if let Some(id) = key.strip_prefix(accounts::RULE) {
             let rule = json.map(|json| read_rule(id, json));
             self.rules.rules.push((id.into(), rule));
@@ -75,6 +79,27 @@ fn read_rule(id: &str, json: &[u8]) -> ClusterRule {
         );
         ClusterRule::forbidding_all()
     })
+}
+
+/// Whether the sessions of `user` are to end, because the user or its tenant was removed.
+#[must_use]
+pub fn is_removed(known: &ClusterAccounts, user: &str) -> bool {
+    known.has_removal_mark(&format!("{}{user}", accounts::USER))
+        || known
+            .tenant_of_user(user)
+            .is_some_and(|tenant| tenant.removed)
+}
+
+/// Whether a will of `user` may be published. `must_exist` is false if a certificate, a token or a
+/// service may have proved the user: the cluster has no list of those.
+#[must_use]
+pub fn allows_will(auth: &Authenticator, user: &str, must_exist: bool) -> bool {
+    let known = auth.cluster();
+    !is_removed(known, user)
+        && known
+            .tenant_of_user(user)
+            .is_none_or(|tenant| tenant.is_active())
+        && (!must_exist || auth.has_hash(user).is_some())
 }
 
 impl CurrentAccounts {

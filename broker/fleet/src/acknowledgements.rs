@@ -29,6 +29,9 @@ pub struct Acknowledgement {
     place: u64,
     pub event_id: String,
     pub region: String,
+    /// Release 0.3 has not stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    device_key: Option<String>,
     /// Time of the alert.
     pub ts: i64,
     /// The user; `None` if the API asked for no sign-in.
@@ -45,6 +48,10 @@ impl TableRecord for Acknowledgement {
         RecordOwner::Region(&self.region)
     }
 
+    fn device<'a>(&'a self, _id: &'a str) -> Option<&'a str> {
+        self.device_key.as_deref()
+    }
+
     fn time_ms(&self) -> i64 {
         self.at_ms
     }
@@ -58,6 +65,7 @@ impl Acknowledgement {
             place: hash(&record.alert.event_id),
             event_id: record.alert.event_id.clone(),
             region: record.alert.region.clone(),
+            device_key: Some(record.device_key.clone()),
             ts: record.alert.ts_ms,
         })
     }
@@ -147,8 +155,13 @@ pub async fn acknowledge(
         // The table also gets the known ones, so that the new ones do not displace them.
         let earlier = known.get(&alert.event_id);
         added += usize::from(earlier.is_none());
+        let key = node
+            .broker
+            .tracking
+            .device_key(&alert.region, &alert.device);
         let new = Acknowledgement {
             place: hash(&alert.event_id),
+            device_key: Some(key.into_owned()),
             event_id: alert.event_id,
             region: alert.region,
             ts: alert.ts_ms,
@@ -241,6 +254,7 @@ mod tests {
             event_id: format!("hel-{place}"),
             region: "hel".to_owned(),
             ts: 0,
+            device_key: None,
             by: None,
             at_ms: 1000 + i64::try_from(place).unwrap(),
         }

@@ -20,6 +20,7 @@ pub mod named_device;
 pub mod notifications;
 pub mod places;
 pub mod push;
+pub mod removal;
 pub mod reports;
 pub mod saved;
 pub mod severities;

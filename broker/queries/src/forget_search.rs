@@ -43,7 +43,7 @@ pub struct Forgotten {
     /// The same keys, sorted.
     sorted: Vec<String>,
     /// The patterns of `geo.input`, of the other settings for input topics, of the topics of sinks,
-    /// and of reports in protobuf.
+    /// of reports in protobuf, and of commands and their answers.
     pub inputs: Vec<String>,
     topics: DeviceTopics,
 }
@@ -145,6 +145,7 @@ impl Forgotten {
             keys: keys.to_vec(),
             from_day: i64::MIN,
             bytes_max,
+            regions: Vec::new(),
         };
         RowSearches(self.sorted.chunks(keys_max).map(search).collect())
     }
@@ -194,6 +195,15 @@ impl Forgotten {
 pub struct RowSearches(Vec<v1::ForgottenRowsQuery>);
 
 impl RowSearches {
+    /// The search for the figures that fences have in these regions.
+    pub fn of_fences_in(regions: Vec<String>) -> Self {
+        RowSearches(vec![v1::ForgottenRowsQuery {
+            regions,
+            from_day: i64::MIN,
+            ..Default::default()
+        }])
+    }
+
     /// The deletions of some further rows, all of one day. Returns none if no row is left.
     pub async fn next(
         &mut self,
@@ -300,7 +310,14 @@ impl ShardQuery for v1::ForgottenRowsQuery {
             return Ok(v1::ForgottenRows::default());
         };
         let keys = BTreeSet::from_iter(self.keys.iter().cloned());
-        let rows = read_stored(shard, move |own| own.erasure(&keys, day));
+        let regions = self.regions.clone();
+        let rows = read_stored(shard, move |own| {
+            let mut rows = own.erasure(&keys, day);
+            if !regions.is_empty() {
+                rows.extend(own.erasure_of_fences(&regions, day));
+            }
+            rows
+        });
         let mut found = v1::ForgottenRows {
             day: Some(day),
             rows: rows.await.ok_or(AnswerError::Replacing)?,

@@ -14,6 +14,9 @@ pub const TOKEN: &str = "token/";
 pub const RULE: &str = "rule/";
 /// Prefix, by name: a tenant, as JSON. It stays when the tenant is removed.
 pub const TENANT: &str = "tenant/";
+/// Prefix, by the key of a removed user or tenant: the revision before its removal. It exists until
+/// all data of the account are gone.
+pub const REMOVAL: &str = "removal/";
 /// Exists from the first rule about topics on: topics that no rule allows are forbidden.
 pub const RULES_ENFORCED: &str = "rules-enforced";
 /// Prefix, by the name of a tenant: the same for its rules and its clients.

@@ -13,80 +13,130 @@ pub use crate::fact_value::FactValue;
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
 
-/// The identity of the cluster, as two numbers.
-pub const CLUSTER_ID: &str = "cluster-id";
-/// The identity of the cluster and, on the next lines, the clusters that it has replaced, as text.
-pub const LINEAGE: &str = "lineage";
-/// The settings that all nodes share, as a `SharedSettings` of protobuf.
-pub const SETTINGS: &str = "settings";
-/// Exists for good from the first tenant on: see `Settings.devices_by_tenant`. Its value is the
-/// number 1.
-pub const DEVICES_BY_TENANT: &str = "devices-by-tenant";
-/// From the first tenant on: the 32 bytes with which the cursors of tenants are encrypted.
-pub const CURSOR_KEY: &str = "cursor-key";
-/// The nodes that the quorum of a group may depend on, as numbers.
-pub const ACCEPTED: &str = "accepted";
-/// Exists while the second region serves. Its value is the number 1.
-pub const PROMOTED: &str = "promoted";
-/// The time of the data in the last complete backup, as a number of epoch seconds.
-pub const BACKUP: &str = "backup";
-/// The last scheduled backup, as JSON.
-pub const SCHEDULED_BACKUP: &str = "backup-scheduled";
-/// The clusters in the folder of the backups that a restored cluster has replaced, as JSON.
-pub const BACKUP_ANCESTRY: &str = "backup-ancestry";
-/// Prefix, by shard: the place to which the balance has moved it, as JSON.
-pub const BALANCED: &str = "balanced-";
-/// Prefix, by node: the topics whose messages its sinks get, as JSON.
-pub const SINK_TOPICS: &str = "sink-topics-";
-/// Prefix, by node: how far it has copied the logs to the backups, as JSON.
-pub const COPIED_LOG: &str = "copied-log-";
-/// Prefix, by node: the keys with which it signs sessions of the HTTP API, as numbers.
-pub const SESSION_KEYS: &str = "session-keys-";
-/// Prefix, by node: the sessions of the HTTP API that were ended on it, as numbers.
-pub const ENDED_SESSIONS: &str = "ended-sessions-";
-/// Prefix, by the key of a device, `/` and an id: a command and its fate, as JSON.
-pub const COMMAND: &str = "command-";
-/// Prefix, by the id of a job, `/` and the key of a device: the same for the command of a job. No
-/// key of a device has a `#`.
+/// Declares the key or the prefix of each kind of fact together with its [`FactKind`].
+macro_rules! kinds {
+    ($($(#[$doc:meta])+ $kind:ident: $name:ident = $key:literal;)+) => {
+        $($(#[$doc])+ pub const $name: &str = $key;)+
+
+        /// A kind of fact. Each one must have an owner in `broker/fleet/src/removal/records.rs`.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum FactKind {
+            $($(#[$doc])+ $kind,)+
+        }
+
+        impl FactKind {
+            /// All kinds, in the order of their declaration.
+            pub const ALL: &[FactKind] = &[$(FactKind::$kind),+];
+
+            /// The key of the fact, or the prefix of the keys.
+            #[must_use]
+            pub const fn key(self) -> &'static str {
+                match self {
+                    $(FactKind::$kind => $name,)+
+                }
+            }
+        }
+    };
+}
+
+// A removal follows this order, so a kind comes before those that are made from it. For example, a
+// job sends its command again to each of its devices that has no record of the command.
+kinds! {
+    /// The identity of the cluster, as two numbers.
+    ClusterId: CLUSTER_ID = "cluster-id";
+    /// The identity of the cluster and, on the next lines, the clusters that it has replaced, as
+    /// text.
+    Lineage: LINEAGE = "lineage";
+    /// The settings that all nodes share, as a `SharedSettings` of protobuf.
+    Settings: SETTINGS = "settings";
+    /// Exists for good from the first tenant on: see `Settings.devices_by_tenant`. Its value is the
+    /// number 1.
+    DevicesByTenant: DEVICES_BY_TENANT = "devices-by-tenant";
+    /// From the first tenant on: the 32 bytes with which the cursors of tenants are encrypted.
+    CursorKey: CURSOR_KEY = "cursor-key";
+    /// The nodes that the quorum of a group may depend on, as numbers.
+    Accepted: ACCEPTED = "accepted";
+    /// Exists while the second region serves. Its value is the number 1.
+    Promoted: PROMOTED = "promoted";
+    /// The time of the data in the last complete backup, as a number of epoch seconds.
+    Backup: BACKUP = "backup";
+    /// The last scheduled backup, as JSON.
+    ScheduledBackup: SCHEDULED_BACKUP = "backup-scheduled";
+    /// The clusters in the folder of the backups that a restored cluster has replaced, as JSON.
+    BackupAncestry: BACKUP_ANCESTRY = "backup-ancestry";
+    /// Prefix, by shard: the place to which the balance has moved it, as JSON.
+    Balanced: BALANCED = "balanced-";
+    /// Prefix, by node: the topics whose messages its sinks get, as JSON.
+    SinkTopics: SINK_TOPICS = "sink-topics-";
+    /// Prefix, by node: how far it has copied the logs to the backups, as JSON.
+    CopiedLog: COPIED_LOG = "copied-log-";
+    /// Prefix, by node: the keys with which it signs sessions of the HTTP API, as numbers.
+    SessionKeys: SESSION_KEYS = "session-keys-";
+    /// Prefix, by node: the sessions of the HTTP API that were ended on it, as numbers.
+    EndedSessions: ENDED_SESSIONS = "ended-sessions-";
+    /// Prefix, by id: a command to many devices, as JSON.
+    Job: JOB = "job-";
+    /// Prefix, by the id of a job, `/` and a number: the keys of some of its devices, as JSON.
+    JobDevices: JOB_DEVICES = "devices-of-job-";
+    /// Prefix, by the key of a device, `/` and an id: a command and its fate, as JSON.
+    Command: COMMAND = "command-";
+    /// Prefix, by node: its clients for which commands of jobs are due, as JSON.
+    JobListeners: JOB_LISTENERS = "listeners-of-jobs-";
+    /// The number under which the leader of the meta group publishes the commands of jobs.
+    JobTurn: JOB_TURN = "turn-of-jobs";
+    /// Prefix, by browser: its subscription to alerts, as JSON.
+    PushSubscription: PUSH_SUBSCRIPTION = "push-subscription-";
+    /// Prefix, by link: a link that shows one device to a customer, as JSON.
+    CustomerLink: CUSTOMER_LINK = "customer-link-";
+    /// Prefix, by id: a rule that tells people of alerts, as JSON.
+    AlertRule: ALERT_RULE = "alert-rule-";
+    /// Prefix, by batch: alerts that rules have selected, as JSON.
+    PendingAlerts: PENDING_ALERTS = "pending-alerts-";
+    /// Prefix, by rule: the alerts that its recipients have not got yet, as JSON.
+    RuleBacklog: RULE_BACKLOG = "rule-backlog-";
+    /// Prefix, by rule: the same for its critical alerts.
+    CriticalBacklog: CRITICAL_BACKLOG = "critical-backlog-";
+    /// Prefix, by rule: its last messages for the dashboard, as JSON.
+    RuleMessages: RULE_MESSAGES = "rule-messages-";
+    /// Prefix, by id: the schedule of a report by mail, as JSON.
+    ReportSchedule: REPORT_SCHEDULE = "report-schedule-";
+    /// Prefix, by schedule: the last report that each recipient has got, as JSON.
+    ReportsSent: REPORTS_SENT = "reports-sent-";
+    /// Prefix, by alert: its acknowledgement, as JSON.
+    Acknowledged: ACKNOWLEDGED = "acknowledged-";
+    /// Prefix, by alert: a critical alert, as JSON.
+    CriticalAlert: CRITICAL_ALERT = "critical-alert-";
+    /// Prefix, by shard: how far its events were searched for critical alerts, as JSON.
+    CriticalSearch: CRITICAL_SEARCH = "critical-search-";
+    /// Prefix, by tenant: its severities of alerts, as JSON. The provider has the bare prefix.
+    Severities: SEVERITIES = "severities-";
+    /// Prefix, by tenant, `/`, list, `/` and time: entries of the audit log, as JSON.
+    Audit: AUDIT = "audit-";
+    /// Prefix, by day, `/` and node: the usage of all tenants, as rows of a name and numbers.
+    TenantUsage: TENANT_USAGE = "tenant-usage-";
+    /// When the nodes rewrite their files without deleted data, as JSON.
+    ScrubPlan: SCRUB_PLAN = "scrub-plan";
+    /// Prefix, by node: how far it has done so, as JSON.
+    Scrubbed: SCRUBBED = "scrubbed-";
+}
+
+/// Prefix, by the id of a job, `/` and the key of a device: the [`COMMAND`] of a job. No key of a
+/// device has a `#`.
 pub const JOB_COMMAND: &str = "command-#";
-/// Prefix, by id: a command to many devices, as JSON.
-pub const JOB: &str = "job-";
-/// Prefix, by the id of a job, `/` and a number: the keys of some of its devices, as JSON.
-pub const JOB_DEVICES: &str = "devices-of-job-";
-/// Prefix, by node: its clients for which commands of jobs are due, as JSON.
-pub const JOB_LISTENERS: &str = "listeners-of-jobs-";
-/// The number under which the leader of the meta group publishes the commands of jobs.
-pub const JOB_TURN: &str = "turn-of-jobs";
-/// Prefix, by browser: its subscription to alerts, as JSON.
-pub const PUSH_SUBSCRIPTION: &str = "push-subscription-";
-/// Prefix, by link: a link that shows one device to a customer, as JSON.
-pub const CUSTOMER_LINK: &str = "customer-link-";
-/// Prefix, by id: a rule that tells people of alerts, as JSON.
-pub const ALERT_RULE: &str = "alert-rule-";
-/// Prefix, by batch: alerts that rules have selected, as JSON.
-pub const PENDING_ALERTS: &str = "pending-alerts-";
-/// Prefix, by rule: the alerts that its recipients have not got yet, as JSON.
-pub const RULE_BACKLOG: &str = "rule-backlog-";
-/// Prefix, by rule: the same for its critical alerts.
-pub const CRITICAL_BACKLOG: &str = "critical-backlog-";
-/// Prefix, by rule: its last messages for the dashboard, as JSON.
-pub const RULE_MESSAGES: &str = "rule-messages-";
-/// Prefix, by id: the schedule of a report by mail, as JSON.
-pub const REPORT_SCHEDULE: &str = "report-schedule-";
-/// Prefix, by schedule: the last report that each recipient has got, as JSON.
-pub const REPORTS_SENT: &str = "reports-sent-";
-/// Prefix, by alert: its acknowledgement, as JSON.
-pub const ACKNOWLEDGED: &str = "acknowledged-";
-/// Prefix, by alert: a critical alert, as JSON.
-pub const CRITICAL_ALERT: &str = "critical-alert-";
-/// Prefix, by shard: how far its events were searched for critical alerts, as JSON.
-pub const CRITICAL_SEARCH: &str = "critical-search-";
-/// Prefix, by tenant: its severities of alerts, as JSON. The provider has the bare prefix.
-pub const SEVERITIES: &str = "severities-";
-/// Prefix, by tenant, `/`, list, `/` and time: entries of the audit log, as JSON.
-pub const AUDIT: &str = "audit-";
-/// Prefix, by day, `/` and node: the usage of all tenants, as rows of a name and numbers.
-pub const TENANT_USAGE: &str = "tenant-usage-";
+
+/// Whether `prefix` is that of a [`FactKind`].
+#[must_use]
+pub const fn is_declared(prefix: &str) -> bool {
+    let mut kinds = FactKind::ALL;
+    while let [kind, rest @ ..] = kinds {
+        // `==` is not available in constants.
+        if kind.key().eq_ignore_ascii_case(prefix) {
+            return true;
+        }
+        kinds = rest;
+    }
+    false
+}
 
 /// The key of one of the facts that begin with `prefix`.
 #[must_use]

@@ -4,10 +4,10 @@
 //! for all shards. The fences of an earlier revision are the present ones with those changes
 //! undone.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use meridian_geo_engine::{Fence, FenceIndex};
+use meridian_geo_engine::{Fence, FenceIndex, GROUP_MEMBERS, GroupMembers, JsonMembers};
 use prost::Message as _;
 
 use crate::fences::FenceStore;
@@ -26,7 +26,7 @@ const CHANGE_BYTES: usize = 1 << 10;
 const INDEXES_MAX: usize = 8;
 
 /// One revision of the fences, as the way back from it.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct FenceUndo {
     pub(crate) revision: u64,
     pub(crate) at_ms: i64,
@@ -84,6 +84,29 @@ impl FenceUndo {
     }
 }
 
+/// A former fence without these devices in its groups; `None` if it has none of them.
+fn without_members(
+    former: &log::FormerFence,
+    devices: &BTreeSet<&String>,
+) -> Option<log::FenceRecord> {
+    let record = former.record.as_ref()?;
+    if devices.is_empty() || !record.feature_json.contains(GROUP_MEMBERS) {
+        return None;
+    }
+    let mut feature = JsonMembers::read(&record.feature_json).ok()?;
+    let mut members: GroupMembers = serde_json::from_str(feature.get(GROUP_MEMBERS)?).ok()?;
+    let count = members.devices.len();
+    members.devices.retain(|device| !devices.contains(device));
+    if members.devices.len() == count {
+        return None;
+    }
+    feature.set(GROUP_MEMBERS, serde_json::to_string(&members).ok()?);
+    Some(log::FenceRecord {
+        feature_json: feature.to_string(),
+        ..record.clone()
+    })
+}
+
 fn key_of(revision: u64) -> Vec<u8> {
     [keys::FENCE_VERSION, &revision.to_be_bytes()].concat()
 }
@@ -129,6 +152,34 @@ impl FenceVersions {
             forgotten.push(first);
         }
         forgotten
+    }
+
+    /// Applies [`log::EraseFormerFences`].
+    pub(crate) fn erase(&mut self, erase: &log::EraseFormerFences, writes: &mut dyn Writes) {
+        let devices = BTreeSet::from_iter(&erase.devices);
+        let is_removed = |former: &log::FormerFence| {
+            (erase.id_prefix.as_ref()).is_some_and(|prefix| former.id.starts_with(prefix))
+        };
+        for change in &mut self.changes {
+            let edited = Vec::from_iter(
+                change
+                    .formers
+                    .iter()
+                    .map(|one| without_members(one, &devices)),
+            );
+            if edited.iter().all(Option::is_none) && !change.formers.iter().any(is_removed) {
+                continue;
+            }
+            let change = Arc::make_mut(change);
+            self.bytes -= change.bytes();
+            change.delete(writes);
+            for (former, edited) in change.formers.iter_mut().zip(edited) {
+                former.record = edited.or(former.record.take());
+            }
+            change.formers.retain(|former| !is_removed(former));
+            change.write(writes);
+            self.bytes += change.bytes();
+        }
     }
 
     /// The newest revision that is known.

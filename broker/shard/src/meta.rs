@@ -146,6 +146,10 @@ impl MetaState {
                 self.vehicles.apply(changes, writes);
                 return MetaReply::Done;
             }
+            _ if let Some(erase) = &entry.erase_former_fences => {
+                self.fence_versions.erase(erase, writes);
+                return MetaReply::Done;
+            }
             _ if let Some(change) = &entry.change_accounts => {
                 return self.change_accounts(change, writes);
             }

@@ -344,6 +344,29 @@ impl StoredSessions {
         Reply::Done
     }
 
+    /// Ends a session without its wills, also while its client is connected.
+    pub(crate) fn discard(
+        &mut self,
+        end: &log::EndSession,
+        writes: &mut dyn Writes,
+        effects: &mut Vec<Effect>,
+    ) -> Reply {
+        let Some(session) = self.current(&end.client_id, end.session_epoch) else {
+            return Reply::Stale;
+        };
+        session.record.will = None;
+        let run = run_of(&session.record);
+        // The will may have become due since the command was proposed.
+        let due = log::WillPublished {
+            client_id: end.client_id.clone(),
+            connection_epoch: session.record.connection_epoch,
+        };
+        self.will_published(&due, writes);
+        self.uncount(run);
+        self.end(&end.client_id, false, writes, effects);
+        Reply::Done
+    }
+
     /// Publishes the wills that are due, then ends the expired sessions.
     pub(crate) fn expire(
         &mut self,

@@ -240,6 +240,7 @@ impl ShardState {
             Body::Tick(tick) => self.tick(tick, writes, effects),
             Body::OpenSession(open) => self.open_session(open, writes, effects),
             Body::CloseSession(close) => self.sessions.close(&close, self.now_ms, writes, effects),
+            Body::EndSession(end) => self.sessions.discard(&end, writes, effects),
             Body::Subscribe(subscribe) => self.subscribe(&subscribe, writes, effects),
             Body::Unsubscribe(gone) => self.sessions.unsubscribe(&gone, writes, effects),
             Body::Enqueue(enqueue) => self.enqueue(enqueue, writes, effects),

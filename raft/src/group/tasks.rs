@@ -35,6 +35,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct GroupTasks {
     pub(super) tracker: TaskTracker,
     pub(super) stopped: CancellationToken,
+    /// See [`LogPurge::wanted`].
+    pub(super) purge_wanted: watch::Sender<Option<u64>>,
 }
 
 impl GroupTasks {
@@ -62,6 +64,7 @@ impl GroupTasks {
             copy: copy.clone(),
             targets,
             keep_entries: options.keep_entries,
+            wanted: self.purge_wanted.subscribe(),
         };
         self.spawn(purge.run());
         copy

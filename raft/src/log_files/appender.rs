@@ -233,6 +233,9 @@ impl LogAppender {
         if room.is_tight {
             remove_if_present(&self.folder.join(SPARE))?;
         }
+        if self.files.index.read().wants_rewrite {
+            self.retire_files()?;
+        }
         let sizes = (self.options.file_bytes, self.newest.end);
         let step = self
             .compaction
@@ -248,17 +251,29 @@ impl LogAppender {
         }
     }
 
+    /// Continues in a file that has never had other frames, so that all earlier ones can be freed.
+    fn retire_files(&mut self) -> io::Result<()> {
+        remove_if_present(&self.folder.join(SPARE))?;
+        self.begin_next_file()?;
+        self.consider_compaction();
+        let mut index = self.files.index.write();
+        (index.wants_rewrite, index.retired_below) = (false, self.newest.header.file);
+        Ok(())
+    }
+
     /// Deletes a file that is not needed, or keeps it as the spare file. A flush of a file that
     /// has its length already need not change the metadata of the file system.
     fn free(&mut self, number: u64, room: CompactionRoom) -> io::Result<()> {
         let mut index = self.files.index.write();
         index.attachments.retain(|_, place| place.file != number);
         let freed = index.files.remove(&number).expect("the oldest file");
+        let is_retired = number < index.retired_below;
         drop(index);
         let full = self.options.file_bytes;
         let (path, spare) = (self.folder.join(file_name(number)), self.folder.join(SPARE));
         let is_reused = self.options.fsync
             && !room.is_tight
+            && !is_retired
             && (full..=full + full / 4).contains(&freed.bytes)
             // Otherwise another thread still reads it.
             && Arc::strong_count(&freed.file) == 1

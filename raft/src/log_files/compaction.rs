@@ -61,7 +61,9 @@ impl Compaction {
     ) -> io::Result<CompactionStep> {
         let oldest = index.files.keys().next().copied();
         let oldest = oldest.filter(|oldest| Some(*oldest) < self.end_file);
-        let oldest = oldest.filter(|_| self.uncopied.is_some() || is_due(index, sizes, room));
+        let oldest = oldest.filter(|oldest| {
+            self.uncopied.is_some() || *oldest < index.retired_below || is_due(index, sizes, room)
+        });
         let Some(oldest) = oldest else {
             *self = Compaction::default();
             return Ok(CompactionStep::Nothing);

@@ -41,6 +41,10 @@ pub(super) struct LogFile {
 
 #[derive(Default)]
 pub(super) struct Index {
+    /// Whether all present files are to be replaced. The appender has not noticed that yet.
+    pub(super) wants_rewrite: bool,
+    /// The files before this one are freed however full they are, and none becomes the spare file.
+    pub(super) retired_below: u64,
     pub(super) groups: BTreeMap<Arc<str>, GroupLog>,
     /// By id. An attachment that no entry holds stays until its file is freed.
     pub(super) attachments: BTreeMap<String, ValuePlace>,

@@ -56,6 +56,17 @@ impl OpenPlace {
 }
 
 impl LogFiles {
+    /// Lets the next compaction replace all files, which have the bytes of purged entries.
+    pub(crate) fn request_rewrite(&self) {
+        self.index.write().wants_rewrite = true;
+    }
+
+    /// Whether no file from before [`LogFiles::request_rewrite`] is in use.
+    pub(crate) fn is_rewritten(&self) -> bool {
+        let index = self.index.read();
+        !index.wants_rewrite && index.files.keys().next() >= Some(&index.retired_below)
+    }
+
     /// Flushes the frames that were appended without a flush. Only the newest file has such frames.
     pub(crate) fn flush(&self) -> io::Result<()> {
         let index = self.index.read();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::sync::watch;
 
 use crate::codec::Types;
 use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaSpace};
@@ -27,15 +28,19 @@ pub(crate) struct LogPurge {
     pub(crate) targets: SnapshotTargets,
     /// See [`crate::GroupOptions::keep_entries`].
     pub(crate) keep_entries: u64,
+    /// The entries up to this one go in spite of `keep_entries`, because they have deleted data.
+    pub(crate) wanted: watch::Receiver<Option<u64>>,
 }
 
 impl LogPurge {
     /// Runs until the group stops.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
         let mut flushes = self.log.flushes();
         loop {
             let flushed = self.raft.metrics().borrow_watched().snapshot;
             let unneeded = flushed.and_then(|id| id.index().checked_sub(self.keep_entries));
+            let wanted = *self.wanted.borrow_and_update();
+            let unneeded = unneeded.max(wanted.min(flushed.map(|id| id.index())));
             let upto = unneeded.and_then(|unneeded| self.purgeable(unneeded));
             let purged = self.log.purged().map(|id| id.index());
             if let Some(upto) = upto.filter(|upto| Some(*upto) > purged)
@@ -47,7 +52,12 @@ impl LogPurge {
                 runtime::sleep(PURGE_INTERVAL).await;
                 continue;
             }
-            if flushes.changed().await.is_err() {
+            let changed = tokio::select! {
+                biased;
+                changed = flushes.changed() => changed,
+                changed = self.wanted.changed() => changed,
+            };
+            if changed.is_err() {
                 return;
             }
             let flushing = *flushes.borrow_and_update();

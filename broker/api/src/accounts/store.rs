@@ -9,8 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_auth::{Role, TokenRecord};
 use meridian_base::runtime;
+use meridian_fleet::removal::change_accounts;
 use meridian_gateways::http::HttpProblem;
-use meridian_node::accounts::{newest_revision, propose, record};
+use meridian_node::accounts::{newest_revision, record};
 use meridian_shard::{accounts, log};
 use prost::Message as _;
 
@@ -165,7 +166,7 @@ pub(crate) async fn change<T: Send + 'static>(
             based_on,
             keeps_revision: false,
         };
-        if change.changes.is_empty() || propose(node, change).await? {
+        if change.changes.is_empty() || change_accounts(node, change).await? {
             return Ok(answer);
         }
     }

@@ -27,6 +27,9 @@ use crate::{Api, ApiState};
 pub(crate) struct SavedAlertRule {
     id: String,
     settings: AlertRule,
+    /// The user that saved it last, also after the removal of that user; null if it is unknown.
+    #[schema(required)]
+    by: Option<String>,
     /// The recipients whose last messages have failed.
     failures: Vec<DeliveryFailure>,
 }
@@ -50,6 +53,7 @@ fn answer(api: &Api, caller: &Caller, rule: &SavedSettings<AlertRule>) -> SavedA
     SavedAlertRule {
         id: rule.id().to_owned(),
         settings: rule.settings().clone(),
+        by: rule.by.clone(),
         failures: rule_failures(&api.node, caller.scope(), rule),
     }
 }

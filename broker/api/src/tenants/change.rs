@@ -225,7 +225,11 @@ fn fence_count(node: &Node, tenant: &Tenant) -> usize {
 }
 
 /// The plan that removes a tenant.
-pub(super) fn removal(access: &AccountAccess, tenant: &Tenant) -> Result<AccountPlan, HttpProblem> {
+pub(super) fn removal(
+    access: &AccountAccess,
+    tenant: &Tenant,
+    erases_devices: bool,
+) -> Result<AccountPlan, HttpProblem> {
     let (node, name) = (&access.api.node, &tenant.name);
     let counts = TenantRecordCounts::of(node, tenant);
     let left = [
@@ -247,6 +251,7 @@ pub(super) fn removal(access: &AccountAccess, tenant: &Tenant) -> Result<Account
     let mut records = access.accounts().tenant_records();
     let mut record = records.remove(name).unwrap_or_default();
     record.removed = true;
+    record.erases_devices |= erases_devices;
     Ok(AccountPlan {
         tenant: Some((name.to_string(), record)),
         ..AccountPlan::default()

@@ -180,9 +180,15 @@ async fn save(
 
 /// Remove a tenant that has no users, tokens, access rules and fences.
 ///
-/// Its name and its regions stay reserved, and its users of files and providers are refused.
+/// Its sessions, vehicles, rules and all other records are deleted. Its name and its regions stay
+/// reserved, and its users of files and providers are refused. The call can be repeated.
 #[utoipa::path(
-    delete, path = "/api/v1/tenants/{name}", operation_id = "removeTenant", params(TenantInPath),
+    delete, path = "/api/v1/tenants/{name}", operation_id = "removeTenant",
+    params(
+        TenantInPath,
+        ("erase_devices" = Option<bool>, Query,
+            description = "Also erases its devices, their history, and its messages"),
+    ),
     responses(
         (status = 204, description = "The tenant was removed"),
         (status = 404), (status = 409), (status = 503),
@@ -191,9 +197,17 @@ async fn save(
 pub(crate) async fn remove(
     access: AccountAccess,
     Name(name): Name,
+    parameters: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
+    let erases_devices = parameters.boolean("erase_devices")? == Some(true);
     let removed = store::change(&access, move |access| {
-        let plan = removal(access, &*find(access, &name)?)?;
+        // A removed tenant may still have its devices, and after release 0.3 all its records.
+        let removed = access
+            .accounts()
+            .tenant(&name)
+            .filter(|tenant| tenant.removed);
+        let tenant = removed.map_or_else(|| find(access, &name), Ok)?;
+        let plan = removal(access, &tenant, erases_devices)?;
         Ok((plan, StatusCode::NO_CONTENT))
     });
     removed.await

@@ -9,7 +9,7 @@ mod record;
 mod records;
 mod room;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -160,12 +160,6 @@ impl<'a, R: TableRecord> Table<'a, R> {
         let meant = Records::new(&self.meta.lock(), self.scope).with_ids::<R>(is_meant);
         let ids = Vec::from_iter(meant.into_iter().map(|(id, _)| id));
         self.remove_among(&ids, &|_, _| true).await
-    }
-
-    /// Removes the records about the devices with these keys.
-    pub async fn remove_of_devices(&self, keys: &HashSet<String>) -> Result<(), TableError> {
-        self.remove_where(&|id, record| record.device(id).is_some_and(|key| keys.contains(key)))
-            .await
     }
 
     /// [`Table::remove_where`] for the records with these ids.

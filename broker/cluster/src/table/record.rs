@@ -15,7 +15,7 @@ pub trait TableRecord: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// so a comment on an empty list says what else bounds their number.
     const LIMITS: &'static [RoomLimit];
 
-    /// Decides which scopes cover the record.
+    /// Decides which scopes cover the record, and with which user or tenant it is removed.
     fn owner(&self) -> RecordOwner<'_>;
 
     /// The key of the device that the record with this id is about. Erasing the device removes it.
@@ -81,6 +81,12 @@ impl RoomLimit {
 /// The key of the fact of a record.
 #[must_use]
 pub fn key_of<R: TableRecord>(id: &str) -> String {
+    const {
+        assert!(
+            facts::is_declared(R::PREFIX),
+            "declare the prefix in facts.rs"
+        )
+    };
     format!("{}{id}", R::PREFIX)
 }
 

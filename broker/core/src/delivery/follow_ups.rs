@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use meridian_access::{Access, OwnRules, RuleClient};
+use meridian_auth::Authenticator;
 use meridian_base::clock::Clocks;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
@@ -28,6 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::lanes::Lanes;
+use crate::accounts::allows_will;
 use crate::bridge_state;
 use crate::command_receipts::JOB_ID_MARK;
 use crate::router::{RoutedMessage, ShardIndex};
@@ -97,17 +99,17 @@ impl FollowUps {
 pub async fn run(
     shards: Arc<Shards>,
     meta: Arc<Mutex<MetaState>>,
-    access: Arc<Access>,
+    checks: (&Authenticator, &Access),
     quota: Arc<RetainedQuota>,
     clocks: Arc<Clocks>,
     mut queue: mpsc::Receiver<FollowUp>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let (shards, access, quota, clocks) = (&*shards, &*access, &*quota, &*clocks);
+    let (shards, quota, clocks) = (&*shards, &*quota, &*clocks);
     let mut lanes = Lanes::new(1, |_, follow_ups: Vec<FollowUp>| {
         async move {
             for follow_up in follow_ups {
-                perform(shards, access, (quota, clocks), follow_up).await;
+                perform(shards, checks, (quota, clocks), follow_up).await;
             }
         }
         .boxed()
@@ -253,13 +255,13 @@ fn is_confirmed(shards: &Shards, will: &log::Once) -> bool {
 
 async fn perform(
     shards: &Shards,
-    access: &Access,
+    checks: (&Authenticator, &Access),
     retention: (&RetainedQuota, &Clocks),
     follow_up: FollowUp,
 ) {
     match follow_up {
         FollowUp::PublishWill { home, once } => {
-            publish_will(shards, access, retention, home, once).await
+            publish_will(shards, checks, retention, home, once).await
         }
         FollowUp::Release { shard, once } => {
             let home = shards.home_of(&once.client_id);
@@ -295,7 +297,7 @@ async fn perform(
 /// its client may no longer publish is only confirmed.
 async fn publish_will(
     shards: &Shards,
-    access: &Access,
+    (auth, access): (&Authenticator, &Access),
     (quota, clocks): (&RetainedQuota, &Clocks),
     home: ShardIndex,
     once: log::Once,
@@ -305,7 +307,9 @@ async fn publish_will(
     let Some(term) = shards.get(home).leading.term() else {
         return;
     };
-    let leaving = shards.get(home).state.lock().leaving_will(&once).cloned();
+    let mut leaving = shards.get(home).state.lock().leaving_will(&once).cloned();
+    // This node may have missed the removal of the user. The next scan tries again.
+    leaving.take_if(|will| !will.publisher_user.is_empty() && !auth.cluster().is_current());
     let Some(mut message) = leaving else { return };
     let Some(topic) = crate::router::topic(&message.topic) else {
         return;
@@ -315,7 +319,10 @@ async fn publish_will(
         connection_epoch: once.epoch,
     });
     let region = shards.map().client_region(&once.client_id);
-    if !may_still_publish(access, &message, (&once.client_id, region), &topic) {
+    let needs_user = std::mem::take(&mut message.needs_user);
+    if !allows_will(auth, &message.publisher_user, needs_user)
+        || !may_still_publish(access, &message, (&once.client_id, region), &topic)
+    {
         metrics::counter!("meridian_messages_dropped_total", "reason" => "not_authorized")
             .increment(1);
         shards.get(home).submit(confirm).await;

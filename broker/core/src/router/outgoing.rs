@@ -222,6 +222,7 @@ impl RoutedMessage {
             received_ms: self.received_ms,
             publisher_user: self.owner.user.as_ref().map(owned).unwrap_or_default(),
             publisher_rules: (self.retain && self.owner.has_rules).then(Box::default),
+            needs_user: false,
         }
     }
 

@@ -11,7 +11,6 @@ mod sending;
 pub(crate) mod subscribers;
 mod withdrawal;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use meridian_auth::Scope;
@@ -89,12 +88,4 @@ pub async fn list(
     commands.reverse();
     commands.truncate(record::OF_DEVICE_MAX);
     Ok(commands)
-}
-
-/// Deletes the records of the commands to the devices with these keys.
-pub async fn erase(node: &Node, devices: &HashSet<String>) -> Result<(), CommandListError> {
-    let commands = node.table::<CommandRecord>(Scope::cluster());
-    // Jobs can have 100,000 commands, which must not all be parsed while the state is locked.
-    let is_meant = |id: &str| record::device_in_id(id).is_some_and(|key| devices.contains(key));
-    Ok(commands.remove_by_ids(&is_meant).await?)
 }

@@ -179,7 +179,7 @@ pub(crate) fn id_in_job(job: &str, device_key: &str) -> String {
 }
 
 /// The key of the device in the id of a record.
-pub(super) fn device_in_id(id: &str) -> Option<&str> {
+pub(crate) fn device_in_id(id: &str) -> Option<&str> {
     match id.strip_prefix(JOB_MARK) {
         Some(rest) => rest.split_once('/').map(|(_, device)| device),
         None => id.rsplit_once('/').map(|(device, _)| device),

@@ -5,11 +5,9 @@
 
 mod search;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use meridian_auth::Scope;
-use meridian_cluster::table::TableError;
 use meridian_core::severity::AlertSeverity;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
@@ -37,12 +35,6 @@ pub fn open(node: &Node, scope: &Scope) -> Vec<Alert> {
         .filter_map(|one| shown_alert(node, scope, one.alert.clone()))
         .map(|alert| node.vehicles().add_to(&alert))
         .collect()
-}
-
-/// Erases the critical alerts of the devices with these keys.
-pub async fn erase(node: &Node, keys: &HashSet<String>) -> Result<(), TableError> {
-    let table = node.table::<CriticalRecord>(Scope::cluster());
-    table.remove_of_devices(keys).await
 }
 
 fn is_critical(node: &Node, alert: &Alert) -> bool {

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
@@ -24,13 +24,30 @@ use super::stored::{self, StoredLink};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// A link says for so long that its device has arrived.
 const ARRIVED_SHOWN_MS: i64 = 3_600_000;
+/// A search that has found no arrival counts for so long. Late positions may add one without a
+/// newer fix.
+const SEARCH_AGE_MAX: Duration = Duration::from_millis(500);
 /// Pages of events that one search for an arrival reads.
 const PAGES_MAX: usize = 10;
 
-/// The results of the last searches in the history, by link: the time of the device's last fix
-/// then, and of its arrival. Requests without a sign-in thus cost one search for each fix at most.
+/// The last searches in the history, by link. They limit the cost of requests without a sign-in.
 #[derive(Default)]
-pub struct ArrivalSearches(parking_lot::Mutex<HashMap<String, (i64, Option<i64>)>>);
+pub struct ArrivalSearches(parking_lot::Mutex<HashMap<String, ArrivalSearch>>);
+
+#[derive(Clone, Copy)]
+struct ArrivalSearch {
+    begun: Instant,
+    /// The time of the device's last fix then.
+    fix_ms: i64,
+    arrived_ms: Option<i64>,
+}
+
+impl ArrivalSearch {
+    fn holds_at(&self, fix_ms: i64) -> bool {
+        self.arrived_ms.is_some()
+            || self.fix_ms == fix_ms && runtime::since(self.begun) < SEARCH_AGE_MAX
+    }
+}
 
 /// When the device has arrived. `device` must have been read before the call: its position is then
 /// one from before the arrival if the result is `None`.
@@ -45,15 +62,20 @@ pub(super) async fn arrival_ms(
     };
     let (searches, fix_ms) = (&searches.0, device.last.ts_ms);
     let known = searches.lock().get(link.id()).copied();
-    let entered_ms = match known {
-        Some((searched_ms, found)) if searched_ms == fix_ms || found.is_some() => found,
-        _ => first_entry_ms(node, link, fence).await?,
+    let (begun, entered_ms) = match known.filter(|known| known.holds_at(fix_ms)) {
+        Some(known) => (known.begun, known.arrived_ms),
+        None => (runtime::now(), first_entry_ms(node, link, fence).await?),
     };
     // A device also enters without a new fix, when the fence grows or a waiting time ends.
     let is_inside = device.fences.iter().any(|id| **id == **fence);
     let arrived_ms = entered_ms.or(is_inside.then_some(fix_ms));
     let id = link.id().to_owned();
-    searches.lock().insert(id, (fix_ms, arrived_ms));
+    let search = ArrivalSearch {
+        begun,
+        fix_ms,
+        arrived_ms,
+    };
+    searches.lock().insert(id, search);
     Ok(arrived_ms)
 }
 
@@ -100,10 +122,7 @@ async fn first_entry_ms(
 pub(super) async fn sweep(node: Arc<Node>, searches: Arc<ArrivalSearches>) {
     loop {
         runtime::sleep(SWEEP_INTERVAL).await;
-        // Late positions may have added an arrival without a newer fix, so only arrivals are kept.
-        let is_kept = |id: &String, (_, arrived_ms): &mut (i64, Option<i64>)| {
-            arrived_ms.is_some() && stored::all(&node).get(id).is_some()
-        };
+        let is_kept = |id: &String, _: &mut ArrivalSearch| stored::all(&node).get(id).is_some();
         searches.0.lock().retain(is_kept);
         for link in stored::all(&node).list() {
             if let Err(error) = end_if_due(&node, &searches, &link).await {

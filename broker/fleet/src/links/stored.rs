@@ -1,7 +1,6 @@
 //! Links for customers as records of the meta group. A record has the hash of its token only, so
 //! the data and the backups of a cluster open no link.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -14,8 +13,6 @@ use meridian_node::node::Node;
 use meridian_shard::facts;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-
-use super::error::CustomerLinkError;
 
 /// Links in the cluster. Nodes that add some at the same time can exceed it by those.
 const LINKS_MAX: usize = 4000;
@@ -88,12 +85,4 @@ pub(super) fn by_token(node: &Node, token: &[u8]) -> Option<Arc<StoredLink>> {
     let hash = hash(token);
     let link = all(node).get(&hash[..ID_CHARS])?;
     same(link.token_hash.as_bytes(), hash.as_bytes()).then_some(link)
-}
-
-/// Removes the links of the devices with these keys.
-pub async fn remove_of_devices(
-    node: &Node,
-    keys: &HashSet<String>,
-) -> Result<(), CustomerLinkError> {
-    Ok(all(node).remove_of_devices(keys).await?)
 }

@@ -158,6 +158,7 @@ mod tests {
             id: "gate".to_owned(),
             created_ms: 1,
             saved_ms: 1,
+            by: None,
             settings,
         };
         let alert = PendingAlert {

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use meridian_auth::VisibleRegions;
 use meridian_proto::v1::Alert;
+use meridian_queries::covered::FenceAudience;
 use meridian_sinks::{Event, EventRecord, Filter};
 use serde_json::{Value, json};
 
@@ -26,6 +27,7 @@ pub(super) struct Raised {
     /// A copy for each name of the vehicle, with that name in lower case as its device.
     records: Vec<EventRecord>,
     region: String,
+    audience: FenceAudience,
     content: Value,
     is_critical: bool,
     until: Instant,
@@ -48,10 +50,16 @@ impl Raised {
         Raised {
             records: names.flatten().chain([&alert.device]).map(named).collect(),
             region: alert.region.clone(),
+            audience: FenceAudience::All,
             content: content(alert, place, is_late),
             is_critical: place.is_some(),
             until,
         }
+    }
+
+    /// The same alert, only for the users that may know of its fence.
+    pub(super) fn for_audience(self, audience: FenceAudience) -> Self {
+        Raised { audience, ..self }
     }
 }
 
@@ -90,6 +98,7 @@ impl BrowserFilter {
     pub(super) fn messages(&self, alerts: &[Raised], regions: &VisibleRegions) -> Vec<PushMessage> {
         let is_wanted = |alert: &&Raised| {
             regions.has(&alert.region)
+                && !alert.audience.excludes(regions)
                 && self.subscription.regions.has(&alert.region)
                 && alert.records.iter().any(|one| self.filter.passes(one))
         };

@@ -16,6 +16,7 @@ mod sender;
 mod services;
 mod sink;
 mod subscription;
+mod upkeep;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ pub use key::{PushKey, PushKeyError};
 pub use operations::{BrowserRequest, PushSubscriptionError, list, subscribe, unsubscribe};
 pub use sink::PushSink;
 pub(crate) use subscription::PushSubscription;
-pub use subscription::{BrowserReport, Units};
+pub use subscription::{BrowserReport, PasswordMark, Units};
+pub(crate) use upkeep::BrowserUpkeep;
 
 /// The settings of `[push]`.
 #[derive(Debug)]

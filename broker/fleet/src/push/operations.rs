@@ -12,7 +12,9 @@ use utoipa::ToSchema;
 use super::PushOptions;
 use super::encryption::BrowserKeys;
 use super::endpoint::{Endpoint, PushEndpointError};
-use super::subscription::{BrowserReport, PushSubscription, SUBSCRIPTIONS_MAX, Units, save};
+use super::subscription::{
+    BrowserReport, PasswordMark, PushSubscription, SUBSCRIPTIONS_MAX, Units, save,
+};
 use crate::saved::fence_id;
 
 /// Longest name of a language, such as `en` or `es-MX`.
@@ -93,14 +95,17 @@ impl OperationError for PushSubscriptionError {
 
 /// The browsers of the user of `scope`.
 pub fn list(node: &Node, scope: &Scope) -> Vec<BrowserReport> {
-    let own = node.table::<PushSubscription>(scope).list();
+    let mut own = node.table::<PushSubscription>(scope).list();
+    own.retain(|browser| browser.is_of_present_account(&node.broker.auth));
     own.iter().map(|browser| browser.report()).collect()
 }
 
-/// Subscribes a browser to the alerts that `scope` covers, or renews its subscription.
+/// Subscribes a browser to the alerts that `scope` covers, or renews its subscription. `password`
+/// is the one with which the user was proved.
 pub async fn subscribe(
     node: &Node,
     scope: &Scope,
+    password: Option<PasswordMark>,
     options: &PushOptions,
     mut wanted: BrowserRequest,
 ) -> Result<BrowserReport, PushSubscriptionError> {
@@ -121,7 +126,8 @@ pub async fn subscribe(
         only_rules: wanted.only_rules,
         language: wanted.language.unwrap_or_else(|| "en".to_owned()),
         units: wanted.units,
-        is_listed: user.is_some_and(|name| node.broker.auth.api_user(name).is_some()),
+        is_listed: password.is_some(),
+        password,
         regions: scope.regions().clone(),
         user: user.map(str::to_owned),
         renewed_s: u64::try_from(wall_ms() / 1000).unwrap_or_default(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use meridian_base::runtime::{self, wall_ms};
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
+use meridian_queries::covered::FenceAudience;
 use meridian_sinks::{
     Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
@@ -99,7 +100,8 @@ impl PushSink {
             let left = lifetime.checked_sub(alert_log::age(&self.node, record)?)?;
             let is_late = matches!(record.content, Content::Correction(_));
             let place = critical_place(&self.node, alert);
-            Some(Raised::new(alert, place.as_deref(), is_late, now + left))
+            let raised = Raised::new(alert, place.as_deref(), is_late, now + left);
+            Some(raised.for_audience(FenceAudience::of(&self.node, alert)))
         };
         let alerts: Vec<Raised> = batch.iter().filter_map(raised).collect();
         let auth = &self.node.broker.auth;

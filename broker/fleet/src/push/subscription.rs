@@ -43,10 +43,33 @@ pub(crate) struct PushSubscription {
     pub(super) user: Option<String>,
     /// Whether the user was in the users file or in the cluster.
     pub(super) is_listed: bool,
+    /// The password of such a user at that time. Release 0.3 has not stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) password: Option<PasswordMark>,
     /// The regions that the user saw.
     pub(super) regions: VisibleRegions,
     /// When the dashboard subscribed last, epoch seconds.
     pub(super) renewed_s: u64,
+}
+
+/// Tells a password from all others, also from those of a later user with the same name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordMark(u64);
+
+impl PasswordMark {
+    /// `None` if the user is neither in the users file nor in the cluster.
+    pub fn of(auth: &Authenticator, user: Option<&str>) -> Option<Self> {
+        let (stamp, _) = auth.api_user(user?)?;
+        Some(PasswordMark(short_hash(&stamp)))
+    }
+}
+
+fn short_hash(text: &str) -> u64 {
+    let digest = digest::digest(&digest::SHA256, text.as_bytes());
+    digest
+        .as_ref()
+        .first_chunk()
+        .map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
 /// A browser that gets notifications.
@@ -145,6 +168,7 @@ impl PushSubscription {
     /// The regions of the user's role, whichever tenant the user has.
     fn granted_regions(&self, auth: &Authenticator, now_s: u64) -> Option<VisibleRegions> {
         match &self.user {
+            _ if !self.is_of_present_account(auth) => None,
             Some(name) if self.is_listed => {
                 let (_, grant) = auth.api_user(name)?;
                 Some(grant?.regions)
@@ -156,16 +180,20 @@ impl PushSubscription {
         }
     }
 
+    /// Whether its user still exists, and has the password with which the browser subscribed.
+    pub(super) fn is_of_present_account(&self, auth: &Authenticator) -> bool {
+        let is_same = |present| self.password.is_none_or(|own| own == present);
+        !self.is_listed || PasswordMark::of(auth, self.user.as_deref()).is_some_and(is_same)
+    }
+
     /// Whether the subscription has ended by itself.
-    fn has_lapsed(&self, now_s: u64) -> bool {
+    pub(super) fn has_lapsed(&self, now_s: u64) -> bool {
         !self.is_listed && now_s > self.renewed_s.saturating_add(UNPROVED_S)
     }
 
     /// A number that other browsers do not have.
     fn number(&self) -> u64 {
-        let digest = digest::digest(&digest::SHA256, self.endpoint.as_bytes());
-        let first = digest.as_ref().first_chunk();
-        first.map_or(0, |bytes| u64::from_be_bytes(*bytes))
+        short_hash(&self.endpoint)
     }
 }
 
@@ -183,7 +211,8 @@ pub(super) async fn save(
     let known = subscriptions(node);
     let same = known.iter().find(|known| known.endpoint == new.endpoint);
     new.place = same.map_or_else(|| new.number(), |same| same.place);
-    if let Some(old) = displaced(&new, &known) {
+    // The browser had another user before.
+    if let Some(old) = same.map(Arc::as_ref).filter(|same| same.user != new.user) {
         let all = node.table::<PushSubscription>(Scope::cluster());
         all.remove_where(&|_, stored| stored == old).await?;
     }
@@ -196,19 +225,6 @@ pub(super) async fn remove(node: &Node, ended: &PushSubscription) -> Result<(), 
     let all = node.table::<PushSubscription>(Scope::cluster());
     all.remove_where(&|_, known| known.endpoint == ended.endpoint)
         .await
-}
-
-/// The subscription that `new` ends regardless of the limits: that of the previous user of its
-/// browser, or a lapsed one if the browser is new.
-fn displaced<'a>(
-    new: &PushSubscription,
-    known: &'a [Arc<PushSubscription>],
-) -> Option<&'a PushSubscription> {
-    let mut known = known.iter().map(Arc::as_ref);
-    match known.clone().find(|one| one.endpoint == new.endpoint) {
-        Some(same) => (same.user != new.user).then_some(same),
-        None => known.find(|one| one.has_lapsed(new.renewed_s)),
-    }
 }
 
 #[cfg(test)]
@@ -234,6 +250,7 @@ pub(super) mod tests {
             units: Units::Metric,
             user: user.map(str::to_owned),
             is_listed: false,
+            password: None,
             regions: VisibleRegions::default(),
             renewed_s: 1000,
         }
@@ -258,19 +275,23 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_subscription_displaces_a_lapsed_one_or_that_of_the_previous_user_of_its_browser() {
-        let known = [Arc::new(subscription("a", Some("ann")))];
-        for (endpoint, user, later_s, expected) in [
-            ("a", "ann", UNPROVED_S + 1, false),
-            ("a", "bob", 0, true),
-            ("b", "bob", UNPROVED_S, false),
-            ("b", "bob", UNPROVED_S + 1, true),
-        ] {
-            let mut new = subscription(endpoint, Some(user));
-            new.renewed_s += later_s;
-            let displaces = displaced(&new, &known).is_some();
-            assert_eq!(displaces, expected, "{endpoint} {user} {later_s}");
-        }
+    fn a_new_password_ends_a_subscription_that_names_the_old_one() {
+        let users = || {
+            let hash = meridian_auth::password::hash(b"secret").unwrap();
+            let file = format!("[users.ann]\npassword = \"{hash}\"\nrole = \"viewer\"");
+            meridian_auth::Users::parse(&file).unwrap()
+        };
+        let auth = Authenticator::new(false, Some(Arc::new(users())));
+        let mut browser = subscription("a", Some("ann"));
+        browser.is_listed = true;
+        assert!(
+            browser.current_regions(&auth, 1000).is_some(),
+            "of release 0.3"
+        );
+        browser.password = PasswordMark::of(&auth, Some("ann"));
+        assert!(browser.current_regions(&auth, 1000).is_some());
+        auth.replace_users(users());
+        assert!(browser.current_regions(&auth, 1000).is_none());
     }
 
     #[test]

@@ -45,6 +45,9 @@ pub struct SavedSettings<T> {
     pub(crate) created_ms: i64,
     /// Time of this version.
     pub(crate) saved_ms: i64,
+    /// The user that has saved this version. Release 0.3 has not stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
     pub(crate) settings: T,
 }
 

@@ -66,6 +66,7 @@ impl<T: SavedKind> WantedSettings<T> {
             id: self.id.clone(),
             created_ms: earlier.map_or(saved_ms, |earlier| earlier.created_ms),
             saved_ms,
+            by: scope.author(),
             settings: self.settings.clone(),
         };
         Ok(node.table(scope).put(&self.id, make).await?)

@@ -3,7 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meridian_auth::ClientIdentity;
 use meridian_base::runtime;
+use meridian_core::accounts::{allows_will, is_removed};
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::Mail;
@@ -65,7 +67,12 @@ async fn end_session(conversation: &mut Conversation, rates: &mut ConnectionRate
     let is_overtaken = !link.handle.belongs_to(link.connection);
     if !is_overtaken {
         let unsent_from = parts.queue.unsent_from(session);
-        close_session(broker, &link, conversation.ended.take(), unsent_from).await;
+        let ended = allowed_end(
+            broker,
+            &conversation.context.identity,
+            conversation.ended.take(),
+        );
+        close_session(broker, &link, ended, unsent_from).await;
     }
     let scans = parts.subscriptions.scans;
     Box::pin(unsent_retained::keep(scans, &link, broker)).await;
@@ -88,16 +95,37 @@ async fn end_session(conversation: &mut Conversation, rates: &mut ConnectionRate
     groups::give_to_others(&broker.dispatch, shared_delivery).await;
 }
 
-async fn close_session(
-    broker: &Arc<Broker>,
-    link: &AcceptedClient,
+/// The end of a connection, without the will and the session that its user may no longer have. The
+/// leader of the home shard may learn of that later than this node.
+fn allowed_end(
+    broker: &Broker,
+    identity: &ClientIdentity,
     ended: Option<ConnectionEnd>,
-    unsent_from: u64,
-) {
-    let ended = ended.unwrap_or(ConnectionEnd {
+) -> ConnectionEnd {
+    let mut ended = ended.unwrap_or(ConnectionEnd {
         will: WillAction::Publish,
         session_expiry_s: 0,
     });
+    if let Some(user) = &identity.user
+        && !broker.auth.holds(identity)
+    {
+        // A password is the only proof without an expiry that can be withdrawn.
+        if !allows_will(&broker.auth, user, identity.expires().is_none()) {
+            ended.will = WillAction::Discard;
+        }
+        if is_removed(broker.auth.cluster(), user) {
+            ended.session_expiry_s = 0;
+        }
+    }
+    ended
+}
+
+async fn close_session(
+    broker: &Arc<Broker>,
+    link: &AcceptedClient,
+    ended: ConnectionEnd,
+    unsent_from: u64,
+) {
     if let Some(logged) = link.logged {
         let close = log::CloseSession {
             client_id: link.client_id.as_str().to_owned(),

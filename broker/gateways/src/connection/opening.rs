@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
+use meridian_core::agreed::LogVersion;
 use meridian_core::broker::Broker;
 use meridian_core::router::{Owner, RoutedMessage, ShardIndex};
 use meridian_core::session::{ClientConnection, PREDECESSOR_TIMEOUT, SessionHandle, SessionHome};
@@ -59,7 +60,7 @@ pub(super) async fn open(
     // In a cluster, a client id has one connection across all nodes, so the log records each of
     // them.
     let opened = if expiry_s > 0 || connect.will.is_some() || known || !broker.is_alone {
-        let will = will_to_log(broker, context, connect, client_id);
+        let will = will_to_log(broker, context, connect, client_id).await;
         let heard = drain_remote_connection(broker, client_id, home).await;
         let open = log::OpenSession {
             client_id: client_id.as_str().to_owned(),
@@ -101,7 +102,7 @@ pub(super) async fn open(
 }
 
 /// Returns the will of the client as the log stores it.
-fn will_to_log(
+async fn will_to_log(
     broker: &Broker,
     context: &ClientContext,
     connect: &Connect,
@@ -109,6 +110,10 @@ fn will_to_log(
 ) -> Option<log::Will> {
     let will = connect.will.as_ref()?;
     let identity = &context.identity;
+    let user = identity.user.as_ref().map(Text::as_str);
+    // A user that leaves the file gets no removal mark.
+    let needs_user = user.is_some_and(|user| broker.auth.is_in_file(user))
+        && Box::pin(broker.tracking.log_format.has_begun(LogVersion::V7)).await;
     let message = RoutedMessage {
         topic: will.topic.clone(),
         payload: will.payload.clone(),
@@ -119,8 +124,8 @@ fn will_to_log(
         owner: Owner::default(),
         received_ms: broker.dispatch.clocks.message_ms(),
     };
-    let user = identity.user.as_ref().map(Text::as_str);
     let message = log::Message {
+        needs_user,
         publisher_user: user.unwrap_or_default().to_owned(),
         publisher_rules: identity.rules.as_ref().map(|rules| {
             let json = rules.json().to_owned();

@@ -9,6 +9,7 @@ use super::answers::{elements, read};
 use super::api::{ApiArgs, display, escaped};
 use super::table::{cells, print_list, utc_time};
 use super::terminal::counted;
+use super::wait::Wait;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DeviceCommand {
@@ -65,6 +66,13 @@ pub(super) enum DeviceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
+    /// Rewrite the files of all nodes now, without the bytes of deleted devices, users and tenants
+    Scrub {
+        #[command(flatten)]
+        wait: Wait,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -114,6 +122,13 @@ struct ShownTrip {
     /// Release 0.3 does not send it.
     #[serde(default)]
     carried: bool,
+}
+
+#[derive(Deserialize)]
+struct ShownScrub {
+    requested: u64,
+    completed: u64,
+    unfinished_nodes: Vec<u64>,
 }
 
 #[derive(Deserialize)]
@@ -173,6 +188,7 @@ pub(super) fn run(command: DeviceCommand) -> CommandResult {
             let silent_for = escaped(&silent_for.unwrap_or_default());
             forget(&api, &format!("/api/v1/devices?silent_for={silent_for}"))
         }
+        DeviceCommand::Scrub { wait, api } => scrub(&api, &wait),
     }
 }
 
@@ -292,6 +308,21 @@ fn forget(api: &ApiArgs, path: &str) -> CommandResult {
     api.print(&done, |done: ShownDeletion| {
         let devices = counted(done.devices, "device");
         print_stdout!("{devices} deleted, with {}", counted(done.events, "event"));
+    })
+}
+
+fn scrub(api: &ApiArgs, wait: &Wait) -> CommandResult {
+    const PATH: &str = "/api/v1/scrub";
+    let own: ShownScrub = read(&api.ask("POST", PATH)?)?;
+    wait.until(api, "all nodes have rewritten their files", |api| {
+        let now: ShownScrub = read(&api.get(PATH)?)?;
+        let nodes = Vec::from_iter(now.unfinished_nodes.iter().map(|id| format!("node {id}")));
+        Ok(
+            (now.completed < own.requested).then(|| match nodes.is_empty() {
+                true => "waiting for the scrub to begin".to_owned(),
+                false => format!("waiting for {}", nodes.join(", ")),
+            }),
+        )
     })
 }
 

@@ -53,6 +53,9 @@ pub(super) enum TenantCommand {
     Rm {
         /// Name of the tenant
         name: String,
+        /// Also erase its devices, their history, and its messages; this works after a removal, too
+        #[arg(long)]
+        erase_devices: bool,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -147,9 +150,20 @@ pub(super) fn run(command: TenantCommand) -> CommandResult {
             })
         }
         TenantCommand::Usage(args) => tenant_usage::run(&args),
-        TenantCommand::Rm { name, api } => {
-            api.send("DELETE", &path(&name), None)?;
-            print_stdout!("tenant {} was removed", printable(&name));
+        TenantCommand::Rm {
+            name,
+            erase_devices,
+            api,
+        } => {
+            let (query, devices) = match erase_devices {
+                true => ("?erase_devices=true", "the cluster erases its devices"),
+                false => (
+                    "",
+                    "its devices stay until you repeat this with --erase-devices",
+                ),
+            };
+            api.send("DELETE", &format!("{}{query}", path(&name)), None)?;
+            print_stdout!("tenant {} was removed; {devices}", printable(&name));
             Ok(())
         }
     }

@@ -8,7 +8,7 @@ use meridian_connectors::bridges;
 use meridian_connectors::running_sinks::Sinks;
 use meridian_fleet::links::ending::ArrivalSearches;
 use meridian_fleet::notifications::{self, Channels};
-use meridian_fleet::{commands, critical_alerts, fences, jobs, links, reports};
+use meridian_fleet::{commands, critical_alerts, fences, jobs, links, removal, reports};
 use meridian_node::accounts::rehash;
 use meridian_node::node::Node;
 use meridian_node::tenant_bill::BillRetention;
@@ -35,6 +35,7 @@ pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
     rehash::start(node);
     fences::start(node);
     jobs::start(node);
+    removal::start(node);
     node.start_tenant_bill();
     node.start_duty(BillRetention::new(&node.cluster.meta));
     bridges::start(config, node);

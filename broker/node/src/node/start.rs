@@ -338,15 +338,19 @@ impl Node {
         stopped: &watch::Receiver<bool>,
     ) {
         let (broker, dispatch) = (&self.broker, &self.broker.dispatch);
-        self.spawn(run_follow_ups(
-            Arc::clone(&self.shards),
-            Arc::clone(&broker.tracking.meta),
-            Arc::clone(&broker.access),
-            Arc::clone(&broker.retained_quota),
-            Arc::clone(&dispatch.clocks),
-            inboxes.follow_ups,
-            stopped.clone(),
-        ));
+        let (own, stop) = (Arc::clone(broker), stopped.clone());
+        self.spawn(async move {
+            run_follow_ups(
+                Arc::clone(&own.shards),
+                Arc::clone(&own.tracking.meta),
+                (&own.auth, &own.access),
+                Arc::clone(&own.retained_quota),
+                Arc::clone(&own.dispatch.clocks),
+                inboxes.follow_ups,
+                stop,
+            )
+            .await;
+        });
         self.spawn(run_redeliveries(
             Arc::clone(&self.shards),
             inboxes.returned,

@@ -1,8 +1,11 @@
 //! Finds the rows of devices that are to be forgotten.
 //!
-//! `API ─► **erasure** ─► log ─► rows`. The figures of fences stay: they name no device.
+//! `API ─► **erasure** ─► log ─► rows`. The figures of fences name no device, so they go only
+//! with the tenant of their region.
 
 use std::collections::BTreeSet;
+
+use meridian_proto::v1;
 
 use super::days::{alert_rows, deletion};
 use super::keys::{self, DAY_MS};
@@ -14,6 +17,18 @@ use crate::log;
 const LOOKED_UP_MAX: usize = 100;
 
 impl ShardRows<'_> {
+    /// The deletions of the figures that fences have in these regions on one day.
+    #[must_use]
+    pub fn erasure_of_fences(&self, regions: &[String], day: i64) -> Vec<log::HistoryRow> {
+        let mut rows = Vec::new();
+        self.scan(&keys::of_kind(day, keys::FENCE_PERIOD), |key, value| {
+            if regions.contains(&decoded::<v1::Figures>(value).region) {
+                rows.push(deletion(key, value));
+            }
+        });
+        rows
+    }
+
     /// The deletions of all rows that these devices have on one day. This needs the rows of the
     /// state, without those of the archive.
     #[must_use]

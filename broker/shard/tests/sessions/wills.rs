@@ -176,3 +176,29 @@ fn no_will_comes_from_an_earlier_leader_once_a_later_one_has_published_it_and_fr
     // Each shard has its own terms.
     assert_eq!(shard.apply(publish("elsewhere", 1)), Reply::Done);
 }
+
+#[test]
+fn the_session_of_a_removed_user_ends_without_its_will_and_a_later_session_stays() {
+    // The client is connected, its will is delayed, or its will is due.
+    for offline_s in [None, Some(1), Some(10)] {
+        let mut shard = Shard::new();
+        let opened = shard.open(with_will(100, 10));
+        if let Some(offline_s) = offline_s {
+            shard.close(&opened, true, 100);
+            shard.pass(offline_s);
+        }
+        let end = Body::EndSession(log::EndSession {
+            client_id: "c".into(),
+            session_epoch: opened.epoch.0,
+        });
+        assert_eq!(shard.apply(end.clone()), Reply::Done);
+        shard.pass(60);
+        let restarted = ShardState::restore("s", FenceCatalog::default(), &shard.store);
+        assert_eq!(
+            restarted.leaving_wills().count() + restarted.sessions().count(),
+            0
+        );
+        assert!(!shard.open(session(100)).present);
+        assert_eq!(shard.apply(end), Reply::Stale);
+    }
+}

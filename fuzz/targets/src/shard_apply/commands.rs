@@ -193,16 +193,7 @@ pub(super) fn command(
         12 => Body::Release(log::Release {
             once: Some(once(input)?),
         }),
-        13 => match bool::arbitrary(input)? {
-            true => Body::Forget(log::Forget {
-                client_id: client(input)?,
-                epoch: few(input, 16)?,
-            }),
-            false => Body::WillPublished(log::WillPublished {
-                client_id: client(input)?,
-                connection_epoch: few(input, 16)?,
-            }),
-        },
+        13 => session_cleanup(input)?,
         14 => Body::PutFences(put_fences(input, leader.state)?),
         15 => region_command(input, leader.state)?,
         16 => Body::DevicesLeft(log::DevicesLeft {
@@ -215,6 +206,21 @@ pub(super) fn command(
         19 => device_command(input, leader.state)?,
         _ => Body::Settings(settings(input)?),
     }))
+}
+
+fn session_cleanup(input: &mut Unstructured<'_>) -> Result<Body> {
+    let (kind, client_id, epoch) = (few(input, 3)?, client(input)?, few(input, 16)?);
+    Ok(match kind {
+        0 => Body::WillPublished(log::WillPublished {
+            client_id,
+            connection_epoch: epoch,
+        }),
+        1 => Body::Forget(log::Forget { client_id, epoch }),
+        _ => Body::EndSession(log::EndSession {
+            client_id,
+            session_epoch: epoch,
+        }),
+    })
 }
 
 fn unsubscribe(input: &mut Unstructured<'_>) -> Result<log::Unsubscribe> {

@@ -32,6 +32,33 @@ fn an_idle_group_keeps_its_entries_and_its_vote_but_no_old_file() {
 }
 
 #[test]
+fn a_rewrite_leaves_no_purged_entry_in_any_file_and_keeps_the_others() {
+    let has_purged = |subject: &Subject| {
+        let has_it = |bytes: &Vec<u8>| bytes.windows(16).any(|part| part == [7; 16]);
+        subject.image().values().any(has_it)
+    };
+    // The counts leave a spare file, or a newest file that was one.
+    for count in 20..26 {
+        let mut subject = Subject::new(options(true));
+        subject.append(&[("idle", entry(0, 2, b"old"))]);
+        for index in 0..count {
+            churn(&mut subject, index..index + 1);
+            subject.compact_fully(AMPLE);
+        }
+        subject.append(&[
+            ("hel", entry(count, 0, b"new")),
+            ("hel", LogUpdate::Remove(0..count)),
+        ]);
+        subject.appender.files().request_rewrite();
+        assert!(has_purged(&subject) && !subject.appender.files().is_rewritten());
+        subject.compact_fully(AMPLE);
+        assert!(!has_purged(&subject) && subject.appender.files().is_rewritten());
+        subject.restart();
+        subject.check();
+    }
+}
+
+#[test]
 fn restarts_leave_a_limited_number_of_files() {
     let mut subject = Subject::new(options(true));
     subject.append(&[("idle", entry(0, 0, b"old"))]);

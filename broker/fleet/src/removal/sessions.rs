@@ -1,0 +1,87 @@
+//! Ends the MQTT sessions of removed users, and drops their wills.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use meridian_core::shards::Shard;
+use meridian_node::node::Node;
+use meridian_shard::log::{self, command::Body};
+
+use super::error::{RemovalError, propose};
+use super::records::RemovedOwner;
+
+/// Longer than an election takes.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Commands that are under way at a time.
+const COMMANDS_MAX: usize = 256;
+
+/// Each removal is made twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RemovalPass {
+    /// During the request. An open connection ends its session itself, and tells its client why.
+    First,
+    /// Also finds the data that nodes have added before they knew of the removal.
+    Last,
+}
+
+/// The commands that end some sessions. They name epochs, so they never reach a later session.
+pub(super) struct SessionEnds<'a>(Vec<(&'a Shard, Body)>);
+
+impl<'a> SessionEnds<'a> {
+    /// Finds the sessions and the due wills of `owner`. Each node has all shards with sessions.
+    pub(super) async fn find(
+        node: &'a Node,
+        owner: &RemovedOwner<'_>,
+        pass: RemovalPass,
+    ) -> Result<Self, RemovalError> {
+        let mut commands = Vec::new();
+        for shard in node.shards.iter() {
+            // A shard keeps its sessions when `sharding.client_region` is taken away.
+            let has_sessions = shard
+                .replica()
+                .is_some_and(|state| state.sessions().next().is_some());
+            if !has_sessions && !node.shards.map().takes_sessions(shard.index) {
+                continue;
+            }
+            if !shard.catch_up(CATCH_UP_TIMEOUT).await {
+                return Err(RemovalError::NoLeader);
+            }
+            let state = shard.replica().ok_or(RemovalError::NoLeader)?;
+            for record in state.sessions().map(|session| &session.record) {
+                if (pass == RemovalPass::Last || !record.connected) && owner.has_user(&record.owner)
+                {
+                    let end = log::EndSession {
+                        client_id: record.client_id.clone(),
+                        session_epoch: record.epoch,
+                    };
+                    commands.push((shard, Body::EndSession(end)));
+                }
+            }
+            for once in state.leaving_wills() {
+                if state
+                    .leaving_will(&once)
+                    .is_some_and(|will| owner.has_user(&will.publisher_user))
+                {
+                    let dropped = log::WillPublished {
+                        client_id: once.client_id,
+                        connection_epoch: once.epoch,
+                    };
+                    commands.push((shard, Body::WillPublished(dropped)));
+                }
+            }
+        }
+        Ok(SessionEnds(commands))
+    }
+
+    /// Needs log format 7.
+    pub(super) async fn propose(self) -> Result<(), RemovalError> {
+        for part in self.0.chunks(COMMANDS_MAX) {
+            let mut proposals = Vec::new();
+            for (shard, command) in part {
+                proposals.push(propose(shard, command.clone()));
+            }
+            try_join_all(proposals).await?;
+        }
+        Ok(())
+    }
+}
