@@ -272,7 +272,8 @@ function trailLayers(palette: Palette): LayerSpecification[] {
       type: 'circle',
       source: 'marks',
       paint: {
-        'circle-radius': 11,
+        // Wider than a vehicle, which would hide the mark when it passes.
+        'circle-radius': 22,
         'circle-color': palette.outline,
         'circle-opacity': 0.6,
         'circle-stroke-width': 3,

@@ -91,7 +91,7 @@ export const en = {
   'check.unknownUser':
     'No user has this name. The answer holds only if a certificate, a token or a service proves it.',
   'audit.search': 'User, action or object',
-  'audit.about': 'The last {count} changes since the nodes started. Their logs have all.',
+  'audit.about': 'The last {count} changes. The logs of the nodes have all.',
   'audit.none': 'No change was found.',
   'audit.object': 'Object',
   'audit.result': 'Result',
@@ -194,7 +194,7 @@ export const de: typeof en = {
     'Kein Benutzer hat diesen Namen. Die Antwort gilt nur, wenn ein Zertifikat, ein Token oder ein Dienst ihn bestätigt.',
   'audit.search': 'Benutzer, Aktion oder Objekt',
   'audit.about':
-    'Die letzten {count} Änderungen seit dem Start der Knoten. Deren Logs enthalten alle.',
+    'Die letzten {count} Änderungen. Die Logs der Knoten enthalten alle.',
   'audit.none': 'Keine Änderung gefunden.',
   'audit.object': 'Objekt',
   'audit.result': 'Ergebnis',
@@ -297,7 +297,7 @@ export const es: typeof en = {
     'Ningún usuario tiene este nombre. La respuesta solo vale si lo acredita un certificado, un token o un servicio.',
   'audit.search': 'Usuario, acción u objeto',
   'audit.about':
-    'Los últimos {count} cambios desde el arranque de los nodos. Sus registros los tienen todos.',
+    'Los últimos {count} cambios. Los registros de los nodos los tienen todos.',
   'audit.none': 'No se ha encontrado ningún cambio.',
   'audit.object': 'Objeto',
   'audit.result': 'Resultado',
@@ -400,7 +400,7 @@ export const fr: typeof en = {
     'Aucun utilisateur ne porte ce nom. La réponse ne vaut que si un certificat, un jeton ou un service le prouve.',
   'audit.search': 'Utilisateur, action ou objet',
   'audit.about':
-    'Les {count} dernières modifications depuis le démarrage des nœuds. Leurs journaux les ont toutes.',
+    'Les {count} dernières modifications. Les journaux des nœuds les ont toutes.',
   'audit.none': 'Aucune modification trouvée.',
   'audit.object': 'Objet',
   'audit.result': 'Résultat',
