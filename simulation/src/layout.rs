@@ -128,6 +128,26 @@ impl Layout {
         }
     }
 
+    /// Five nodes that store their share of the shards of `regions`.
+    #[must_use]
+    pub fn with_shares(regions: &[&str]) -> Self {
+        Layout {
+            scenario: Scenario::Light,
+            ids: FIVE_NODES,
+            roles: FIVE_NODES.iter().map(|id| (*id, Copies::Share)).collect(),
+            sharding: sharding(regions),
+            removed_region: None,
+            new_regions: Vec::new(),
+        }
+    }
+
+    /// The same layout in which `node` stores all shards.
+    #[must_use]
+    pub fn with_full_node(mut self, node: u64) -> Self {
+        self.roles.insert(node, Copies::All);
+        self
+    }
+
     fn light(sim: &Sim, provoked: Option<Defect>) -> Self {
         let turn = usize::try_from(sim.seed % ROLES.len() as u64).unwrap_or(0);
         let roles = ROLES[if provoked.is_some() { 0 } else { turn }];

@@ -7,6 +7,7 @@ mod devices;
 mod fleet;
 mod jobs;
 mod operators;
+mod outages;
 mod rules;
 mod seeds;
 mod support;

@@ -111,7 +111,8 @@ impl LocalGroups {
 
     /// Changes the fences in the meta group, and then in every shard. Returns their revision when
     /// all shards judge by them, as far as this node's replicas show. Returns `None`, and changes
-    /// nothing, if the change names its revision and another change has made that one first.
+    /// nothing, if the change names its revision and another change has made that one first. A
+    /// shard that is down gets them at its return.
     ///
     /// # Errors
     /// [`CommandRefusal`]; a shard that was missed is given all fences as soon as it can take them.
@@ -130,7 +131,8 @@ impl LocalGroups {
             _ => return Err(CommandRefusal::Unknown),
         };
         let deadline = runtime::now() + Duration::from_secs(10);
-        let behind = |shard: &Shard| shard.outline().fences_revision() < revision;
+        let behind =
+            |shard: &Shard| shard.outline().fences_revision() < revision && !shard.is_down();
         let all_have_it = || !self.shards.iter().any(behind);
         match runtime::poll_until(deadline, Duration::from_millis(1), all_have_it).await {
             true => Ok(Some(revision)),

@@ -141,7 +141,7 @@ async fn report_own_entry(groups: &LocalGroups, member: &log::ClusterNode, leads
 /// Ends a drain that began before this start, when the node has caught up: until then, it may
 /// not know the cluster's entry for it.
 pub async fn end_drain(readiness: &Readiness) {
-    while !readiness.waiting_for().is_empty() {
+    while !readiness.lacking_groups().is_empty() {
         runtime::sleep(POLL_INTERVAL).await;
     }
     let meta = &readiness.groups.meta;

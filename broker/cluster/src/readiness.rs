@@ -1,4 +1,9 @@
 //! Whether this node can serve clients.
+//!
+//! Each client needs the meta group and the default shards. A region's shard without a majority
+//! lacks on all nodes alike, so it makes none of them unready.
+
+mod outages;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,10 +16,11 @@ use meridian_core::session::Registry;
 use meridian_core::shards::Shard;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
-use meridian_raft::SpaceLevel;
+use meridian_raft::{GroupStatus, PeerStatus, SpaceLevel};
 use meridian_shard::META_GROUP;
 use tokio::sync::watch;
 
+use super::copies::is_session_shard;
 use super::forks::{ForkedGroup, forked_groups};
 use super::groups::LocalGroups;
 use super::kept_out::kept_out;
@@ -43,13 +49,10 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// The groups that cannot serve now, as this node sees it.
-    #[must_use]
-    pub fn waiting_for(&self) -> Vec<&str> {
-        let peers = self.groups.transport.peers();
-        // A leader without an answer from a majority for long, or one that sends nothing, may have
-        // been deposed.
-        let is_led = |status: &meridian_raft::GroupStatus| match status.leader {
+    /// A leader without an answer from a majority for long, or one that sends nothing, may have
+    /// been deposed.
+    fn is_led(&self, status: &GroupStatus, peers: &[PeerStatus]) -> bool {
+        match status.leader {
             _ if status.refused_leader.is_some() => false,
             Some(leader) if leader == self.groups.id => {
                 status.quorum_acked.is_some_and(|ago| ago < QUORUM_TIMEOUT)
@@ -61,7 +64,14 @@ impl Readiness {
                 peers.any(|peer| peer.node == leader && received_within(peer, QUORUM_TIMEOUT))
             }
             None => false,
-        };
+        }
+    }
+
+    /// The groups that cannot serve now, as this node sees it.
+    #[must_use]
+    pub fn waiting_for(&self) -> Vec<&str> {
+        let peers = self.groups.transport.peers();
+        let is_led = |status: &GroupStatus| self.is_led(status, &peers);
         let meta = (!is_led(&self.groups.meta.group().status())).then_some(META_GROUP);
         let waits = |shard: &&Shard| {
             // It is being removed.
@@ -75,6 +85,7 @@ impl Readiness {
             };
             let has_settings = || shard.leading.leads() && self.regions.has_settings(shard);
             !is_led(&status)
+                || shard.is_down()
                 || !is_current
                 || status.leader == Some(self.groups.id) && !has_settings()
         };
@@ -97,11 +108,33 @@ impl Readiness {
         meta.into_iter().chain(shards).chain(settled).collect()
     }
 
-    /// The groups that keep this node from taking clients: those that cannot serve, or else the
-    /// meta group until this node has its users and access rules.
+    /// The groups for which a start waits: all that cannot serve, except the shards that are down.
     #[must_use]
     pub fn lacking_groups(&self) -> Vec<&str> {
+        self.lacking_except(Shard::is_down)
+    }
+
+    /// Whether another node would serve the clients of a shard no better than this one.
+    fn lacks_everywhere(&self, shard: &Shard) -> bool {
+        let (status, peers) = (
+            self.groups.shard_status(shard),
+            self.groups.transport.peers(),
+        );
+        // At the end of an outage, all nodes catch up at the same time.
+        let is_common = !self.is_led(&status, &peers) || shard.remote.outage_count() > 0;
+        let kept_out = kept_out(&self.links, &[shard.name.as_str()]);
+        is_common
+            && !is_session_shard(&shard.name)
+            && !matches!(kept_out, Some(NotReady::OneWay { .. }))
+    }
+
+    /// The groups that cannot serve, unless all of them are excused. Then the meta group until
+    /// this node has its users and access rules.
+    fn lacking_except(&self, is_excused: impl Fn(&Shard) -> bool) -> Vec<&str> {
         let mut groups = self.waiting_for();
+        if (groups.iter()).all(|name| self.groups.shards.named(name).is_some_and(&is_excused)) {
+            groups.clear();
+        }
         if groups.is_empty() && !self.groups.meta.has_caught_up() {
             groups.push(META_GROUP);
         }
@@ -112,6 +145,16 @@ impl Readiness {
     /// step depends on.
     #[must_use]
     pub fn not_ready(&self) -> Option<NotReady> {
+        self.not_ready_except(|shard| self.lacks_everywhere(shard))
+    }
+
+    /// The same if each shard counts, as it must before the next node is stopped.
+    #[must_use]
+    pub fn not_strictly_ready(&self) -> Option<NotReady> {
+        self.not_ready_except(|_| false)
+    }
+
+    fn not_ready_except(&self, is_excused: impl Fn(&Shard) -> bool) -> Option<NotReady> {
         let space = self.links.vitals.space();
         if self.membership.is_removed() {
             return Some(NotReady::Removed);
@@ -141,7 +184,7 @@ impl Readiness {
             return Some(self.kept_out().unwrap_or(NotReady::Standby { lag }));
         }
         let groups: Vec<String> = self
-            .lacking_groups()
+            .lacking_except(is_excused)
             .into_iter()
             .map(str::to_owned)
             .collect();
@@ -153,17 +196,20 @@ impl Readiness {
     #[must_use]
     pub fn lacks_nodes(&self) -> bool {
         let peers = self.groups.transport.peers();
+        let mut groups = self.groups.names().into_iter();
+        groups.any(|name| self.lacks_voters(&name, &peers, REACH_TIMEOUT))
+    }
+
+    /// Whether half of the voters of a group or more have sent nothing for `silence`.
+    fn lacks_voters(&self, group: &str, peers: &[PeerStatus], silence: Duration) -> bool {
         let is_reached = |id: &&NodeId| {
             let mut peers = peers.iter();
             **id == self.groups.id
-                || peers.any(|peer| peer.node == **id && received_within(peer, REACH_TIMEOUT))
+                || peers.any(|peer| peer.node == **id && received_within(peer, silence))
         };
-        let lacks_majority = |voters: Vec<NodeId>| {
-            // A node that has just joined does not know them yet.
-            !voters.is_empty() && 2 * voters.iter().filter(&is_reached).count() <= voters.len()
-        };
-        let groups = self.groups.names().into_iter();
-        groups.map(|name| self.voters(&name)).any(lacks_majority)
+        let voters = self.voters(group);
+        // A node that has just joined does not know them yet.
+        !voters.is_empty() && 2 * voters.iter().filter(is_reached).count() <= voters.len()
     }
 
     /// The voters of a group. Without a replica and a report, they are likely those of the rule.

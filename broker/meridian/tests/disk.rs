@@ -81,8 +81,14 @@ fn with_little_disk_space_only_messages_that_must_be_stored_are_refused() {
     );
     // The fix changes the state, so it would need the log.
     let fix = r#"{"ts":1764000000123,"lat":60.17,"lon":24.94}"#;
-    let answer = publisher.publish("gps/hel/tram-1/position", fix, QoS::AtLeastOnce);
-    assert_eq!(answer, ReasonCode::QuotaExceeded);
+    let topic = "gps/hel/tram-1/position";
+    let position = crate::support::client::publication(topic, fix, QoS::AtLeastOnce, 900);
+    publisher.send_packet(&position).unwrap();
+    let answer = publisher.receive(WAIT);
+    assert!(
+        matches!(&answer, Received::Packet(packet) if matches!(**packet, Packet::Disconnect(_))),
+        "a device keeps its position only without a PUBACK: {answer:?}"
+    );
     // 3.1.1 has no reason codes, and an acknowledgement would be wrong, so the connection is
     // closed.
     let mut old = connect(&broker, Version::V311, Login::new("old"));

@@ -91,16 +91,17 @@ impl ChangedDevices {
 /// The state of a device. Waits while it is between two shards: the event comes when the former
 /// shard releases it, and there is none when the other one takes it over.
 async fn settled_state(node: &Node, key: &str) -> Result<Option<DeviceView>, QueryFailure> {
-    let states = DeviceStates::of_one(node, Scope::cluster(), key).await?;
+    let keys = [key.to_owned()];
+    let states = DeviceStates::read_available(node, Scope::cluster(), &keys).await?;
     let state = states.view(key);
-    if state.is_some() || !states.is_known(key) {
+    if state.is_some() || !states.is_known(key) || states.require(key).is_err() {
         return Ok(state);
     }
     // Another shard may have taken over the device, and its replica may lag behind.
     node.broker.tracking.catch_up_all().await;
     let began = runtime::now();
     loop {
-        let states = DeviceStates::of_one(node, Scope::cluster(), key).await?;
+        let states = DeviceStates::read_available(node, Scope::cluster(), &keys).await?;
         if !states.is_between_shards(key) || runtime::since(began) >= DEVICE_MOVE_TIMEOUT {
             return Ok(states.view(key));
         }

@@ -2,7 +2,7 @@
 //!
 //! `questions ─► **device list** ─► handlers, reports, trials`. Each shard applies the conditions.
 
-use meridian_auth::Scope;
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_core::shards::Shard;
 use meridian_core::vehicles::FleetDescriptions;
 use meridian_geo_engine::{DeviceView, device_name};
@@ -11,9 +11,10 @@ use meridian_proto::cluster::v1;
 use meridian_shard::vehicles::Vehicle;
 
 use crate::device_states::{shown_device, view_of};
+use crate::gaps::{self, readable_shards};
 use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, caller_regions, count_of,
-    read_all, sees,
+    read_each, sees,
 };
 
 /// Devices that are visited while the shard is locked.
@@ -77,11 +78,23 @@ impl DeviceSelection {
     ) -> Result<KeyedDevices, QueryFailure> {
         let mut found = Vec::new();
         let of_shard = |shard| first_in(node, shard, self.query(after.to_owned(), count));
-        for (_, devices) in read_all(node, of_shard).await? {
+        for (_, devices) in read_each(self.shards(node).await?, of_shard).await? {
             found.extend(devices);
         }
         found.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(found.into_iter().take(count).filter_map(view_of).collect())
+    }
+
+    /// The shards to ask. Only those of the selected regions are needed.
+    pub(crate) async fn shards<'a>(&self, node: &'a Node) -> Result<Vec<&'a Shard>, QueryFailure> {
+        let regions = match self.0.regions.as_ref().filter(|regions| !regions.has_all) {
+            Some(regions) => VisibleRegions::only(regions.names.clone()),
+            None => VisibleRegions::default(),
+        };
+        gaps::within(&regions, self.0.region.as_deref(), async {
+            readable_shards(node)
+        })
+        .await
     }
 
     /// Some devices of one shard after the key `after`, and the key after which more may follow.
@@ -102,7 +115,7 @@ impl DeviceSelection {
         node: &Node,
         mut visit: impl FnMut(String, DeviceView),
     ) -> Result<(), QueryFailure> {
-        for shard in node.shards.iter() {
+        for shard in self.shards(node).await? {
             let mut next = Some(String::new());
             while let Some(after) = next {
                 let devices;

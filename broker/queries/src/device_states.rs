@@ -16,8 +16,10 @@ use meridian_proto::cluster::v1::devices_by_key::Entry;
 use meridian_proto::cluster::v1::shown_device::Presence;
 use meridian_shard::{ShardState, fix_from_log, fix_to_log, log};
 
+use crate::device_keys::has_device;
+use crate::gaps;
 use crate::questions::{
-    ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask_all, unanswered,
+    ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, read_each, unanswered,
 };
 
 /// After a query with more keys, other tasks may run.
@@ -33,23 +35,54 @@ pub struct DeviceStates {
     /// The regions of the scope that has read them.
     regions: VisibleRegions,
     by_key: HashMap<String, Vec<(ShardIndex, Entry)>>,
+    /// The devices that were not found, each with a missing shard that may have it.
+    uncertain: HashMap<String, String>,
 }
 
 impl DeviceStates {
-    /// Asks all shards for the devices with these keys.
+    /// Asks all shards for the devices with these keys. If a missing shard may have one of them,
+    /// the rule for [`gaps`] decides.
     pub async fn read(node: &Node, scope: &Scope, keys: &[String]) -> Result<Self, QueryFailure> {
+        let states = Self::read_available(node, scope, keys).await?;
+        (states.uncertain.values()).try_for_each(|shard| gaps::leave_out(shard))?;
+        Ok(states)
+    }
+
+    /// The same for a caller that needs only to know which devices are outside its regions.
+    pub async fn read_for_rights(
+        node: &Node,
+        scope: &Scope,
+        keys: &[String],
+    ) -> Result<Self, QueryFailure> {
+        if !scope.has_all_regions() {
+            return Self::read(node, scope, keys).await;
+        }
+        let mut states = Self::read_available(node, scope, keys).await?;
+        let is_foreign = |key: &str| scope.tenant().is_some_and(|own| !has_device(own, key));
+        states.uncertain.retain(|key, _| is_foreign(key));
+        Ok(states)
+    }
+
+    /// Asks the shards that are not missing. See [`DeviceStates::require`].
+    pub async fn read_available(
+        node: &Node,
+        scope: &Scope,
+        keys: &[String],
+    ) -> Result<Self, QueryFailure> {
         let mut states = DeviceStates {
             regions: scope.regions().clone(),
-            by_key: HashMap::new(),
+            ..DeviceStates::default()
         };
         for keys in keys.chunks(ANSWER_DEVICES_MAX) {
             let query = v1::DevicesByKeyQuery {
                 keys: keys.to_vec(),
                 with_progress: false,
             };
-            for (shard, answer) in ask_for_devices(node, &query).await? {
+            let found = ask_for_devices(node, &query).await?;
+            for (shard, answer) in found.answers {
                 states.add(shard.index, answer.devices);
             }
+            states.uncertain.extend(found.uncertain);
         }
         Ok(states)
     }
@@ -57,6 +90,12 @@ impl DeviceStates {
     /// Asks all shards for one device.
     pub async fn of_one(node: &Node, scope: &Scope, key: &str) -> Result<Self, QueryFailure> {
         Self::read(node, scope, &[key.to_owned()]).await
+    }
+
+    /// Fails if a device was not found, and a missing shard may have it.
+    pub fn require(&self, key: &str) -> Result<(), QueryFailure> {
+        let shard = self.uncertain.get(key).cloned();
+        shard.map_or(Ok(()), |shard| Err(QueryFailure::Missing { shard }))
     }
 
     fn add(&mut self, shard: ShardIndex, entries: Vec<Entry>) {
@@ -76,11 +115,13 @@ impl DeviceStates {
             .filter(|view| self.regions.has(&view.region))
     }
 
-    /// Whether a device is in a region that the scope does not cover. A read then refuses other
-    /// data about that device.
+    /// Whether a device is in a region that the scope does not cover, or may be. A read then
+    /// refuses other data about that device.
     pub fn is_hidden(&self, key: &str) -> bool {
-        self.view_anywhere(key)
-            .is_some_and(|view| !self.regions.has(&view.region))
+        match self.view_anywhere(key) {
+            Some(view) => !self.regions.has(&view.region),
+            None => self.regions.names().is_some() && self.uncertain.contains_key(key),
+        }
     }
 
     fn view_anywhere(&self, key: &str) -> Option<DeviceView> {
@@ -122,22 +163,38 @@ impl DeviceStates {
     }
 }
 
+/// The result of [`ask_for_devices`].
+pub(crate) struct DeviceAnswers<'a> {
+    pub(crate) answers: Vec<(&'a Shard, v1::DevicesByKey)>,
+    /// The devices that were not found, each with a missing shard that may have it.
+    pub(crate) uncertain: HashMap<String, String>,
+}
+
 /// Asks all shards for some devices. One shard may answer before it takes a device over, and the
 /// former one after it has deleted its copy, because replicas lag or answer late. The new shard
 /// must then catch up, and all are asked again.
 pub(crate) async fn ask_for_devices<'a>(
     node: &'a Node,
     query: &'a v1::DevicesByKeyQuery,
-) -> Result<Vec<(&'a Shard, v1::DevicesByKey)>, QueryFailure> {
+) -> Result<DeviceAnswers<'a>, QueryFailure> {
     let mut followed = BTreeSet::new();
     for _ in 0..READS_MAX {
-        let answers = ask_all(node, query).await?;
+        let (missing, readable): (Vec<&Shard>, Vec<&Shard>) =
+            node.shards.iter().partition(|shard| shard.is_missing());
+        let answers = read_each(readable, |shard| ask(node, shard, query)).await?;
+        let mut uncertain = unfound_devices(node, &query.keys, &answers, &missing);
         let mut missed = missed_moves(answers.iter().flat_map(|(_, answer)| &answer.devices));
+        for (key, departure) in &missed {
+            if node.shards.named(&departure.to).is_some_and(Shard::is_down) {
+                uncertain.insert((*key).to_owned(), departure.to.clone());
+            }
+        }
+        missed.retain(|(key, _)| !uncertain.contains_key(*key));
         // A device that is missed again after the same move is being deleted.
         missed.retain(|(key, departure)| followed.insert(((*key).to_owned(), departure.moves)));
         let behind: BTreeSet<&str> = missed.iter().map(|(_, departure)| &*departure.to).collect();
         if behind.is_empty() {
-            return Ok(answers);
+            return Ok(DeviceAnswers { answers, uncertain });
         }
         for shard in behind.into_iter().filter_map(|to| node.shards.named(to)) {
             if !Box::pin(node.shards.catch_up_with(shard, CATCH_UP_TIMEOUT)).await {
@@ -147,6 +204,31 @@ pub(crate) async fn ask_for_devices<'a>(
         }
     }
     Err(unanswered(&"devices change their shards during each read"))
+}
+
+/// The devices that are in no answer, each with one of the `missing` shards that can have it.
+fn unfound_devices(
+    node: &Node,
+    keys: &[String],
+    answers: &[(&Shard, v1::DevicesByKey)],
+    missing: &[&Shard],
+) -> HashMap<String, String> {
+    if missing.is_empty() {
+        return HashMap::new();
+    }
+    let entries = answers.iter().flat_map(|(_, answer)| &answer.devices);
+    let found: BTreeSet<&String> = entries.map(|entry| &entry.key).collect();
+    let (map, rule) = (node.shards.map(), node.cluster.agreed.device_keys());
+    let with_shard = |key: &String| {
+        let shard = missing
+            .iter()
+            .find(|shard| map.may_have_device(shard.index, rule, key))?;
+        Some((key.clone(), shard.name.clone()))
+    };
+    keys.iter()
+        .filter(|key| !found.contains(key))
+        .filter_map(with_shard)
+        .collect()
 }
 
 /// The devices whose newest entry is a move that has ended, so that it has no position.
@@ -172,7 +254,9 @@ pub async fn view(
     scope: &Scope,
     key: &str,
 ) -> Result<Option<DeviceView>, QueryFailure> {
-    Ok(DeviceStates::of_one(node, scope, key).await?.view(key))
+    let states = DeviceStates::of_one(node, scope, key).await?;
+    states.require(key)?;
+    Ok(states.view(key))
 }
 
 fn time_of(fix: Option<&log::Fix>) -> Option<i64> {
@@ -341,7 +425,7 @@ mod tests {
         for (region, is_covered) in [("hel", false), ("oulu", true)] {
             let mut states = DeviceStates {
                 regions: VisibleRegions::only([region.to_owned()]),
-                by_key: HashMap::new(),
+                ..DeviceStates::default()
             };
             states.add(ShardIndex(0), vec![entry("hel", 1000)]);
             states.add(ShardIndex(1), vec![entry("oulu", 2000)]);

@@ -73,8 +73,11 @@ pub async fn cached(
         keys: vec![key.to_owned()],
         with_progress: true,
     };
-    let answers = ask_for_devices(node, &query).await?;
-    let found = answers.into_iter().filter_map(|(shard, mut read)| {
+    let mut read = ask_for_devices(node, &query).await?;
+    if let Some(shard) = read.uncertain.remove(key) {
+        return Err(QueryFailure::Missing { shard });
+    }
+    let found = read.answers.into_iter().filter_map(|(shard, mut read)| {
         let located = located_of(read.devices.pop()?.position?)?;
         Some(SourcedPosition {
             leader_heard_ms: read.leader_heard_ms,
@@ -93,7 +96,9 @@ pub async fn linearizable(
     let mut attempts = 0..READS_MAX;
     loop {
         // Only all shards together know which one the device was in last.
-        let reads = node.shards.iter().map(|shard| async move {
+        let (down, live): (Vec<&Shard>, Vec<&Shard>) =
+            node.shards.iter().partition(|shard| shard.is_down());
+        let reads = live.into_iter().map(|shard| async move {
             let read = meridian_cluster::read_position(&node.cluster.groups, shard, key).await;
             read.map(|read| (shard, read))
         });
@@ -104,6 +109,14 @@ pub async fn linearizable(
             .iter()
             .max_by_key(|(_, read)| (read.moves, !read.is_elsewhere));
         let is_missed = last.is_some_and(|(_, read)| read.is_elsewhere && read.moves.is_some());
+        // A shard that has not released the device has its last position.
+        let is_found = !is_missed && last.is_some_and(|(_, read)| read.moves.is_some());
+        let rule = node.cluster.agreed.device_keys();
+        let may_have = |shard: &&Shard| node.shards.map().may_have_device(shard.index, rule, key);
+        if !is_found && let Some(shard) = down.into_iter().find(may_have) {
+            let reason = format!("the shard {} is down", shard.name);
+            return Err(UnconfirmedPosition { reason });
+        }
         if is_missed && attempts.next().is_some() {
             runtime::sleep(RETRY_DELAY).await;
             continue;

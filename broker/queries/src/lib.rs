@@ -21,6 +21,7 @@ pub mod explanation;
 pub mod fences;
 pub mod forget_feeds;
 pub mod forget_search;
+pub mod gaps;
 pub mod history;
 pub mod job_ids;
 pub mod last_position;

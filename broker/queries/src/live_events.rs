@@ -22,11 +22,13 @@ use crate::covered::shown_event;
 use crate::history::HistoryQueryError;
 use crate::history::event_log::ShardEventLog;
 use crate::history::events::from_disk;
-use crate::questions::{QueryFailure, read_all, unanswered};
+use crate::questions::{QueryFailure, read_each, unanswered};
 
 /// How long the first of several new events waits for the others. A thousand subscriptions would
 /// otherwise read each log entry alone.
 pub const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// Interval between two checks whether a shard that was down has returned.
+const RETURN_INTERVAL: Duration = Duration::from_millis(250);
 /// Events that are read from one shard at a time.
 const READ_MAX: usize = 256;
 
@@ -123,6 +125,11 @@ fn check_first(from: Offset, first: Offset) -> Result<(), LiveEventError> {
     Err(LiveEventError::Deleted)
 }
 
+/// Whether this node has started while the shard was down, and does not know the end of its log.
+fn lacks_cursor(shard: &Shard) -> bool {
+    shard.is_down() && !shard.has_event_cursor()
+}
+
 /// A place in the event logs of all shards.
 pub struct EventCursor {
     node: Arc<Node>,
@@ -130,6 +137,8 @@ pub struct EventCursor {
     selection: EventSelection,
     /// In the order of the shard map.
     logs: Vec<LogCursor>,
+    /// The shards that [lacked a cursor](lacks_cursor) at the beginning.
+    awaited: Vec<ShardIndex>,
     /// Signals that there may be another shard.
     map: watch::Receiver<()>,
 }
@@ -143,8 +152,11 @@ impl EventCursor {
     ) -> Result<Self, QueryFailure> {
         let map = node.shards.current_map.watch();
         let begin = |shard| LogCursor::new(node, shard, selection);
-        let logs = read_all(node, begin).await?;
+        let (awaited, known): (Vec<&Shard>, Vec<&Shard>) =
+            node.shards.iter().partition(|shard| lacks_cursor(shard));
+        let logs = read_each(known, begin).await?;
         Ok(EventCursor {
+            awaited: awaited.iter().map(|shard| shard.index).collect(),
             logs: logs.into_iter().map(|(_, log)| log).collect(),
             node: Arc::clone(node),
             scope: scope.clone(),
@@ -184,12 +196,18 @@ impl EventCursor {
         let (node, logs) = (&*self.node, &mut self.logs);
         logs.retain(|log| !node.shards.get(log.shard).is_removed());
         for shard in node.shards.iter() {
-            if logs.last().is_none_or(|last| last.shard < shard.index) {
-                let mut log = LogCursor::new(node, shard, self.selection).await?;
-                // All events of a shard that was added meanwhile are new.
-                log.next = shard.outline().first_offset();
-                logs.push(log);
+            let Err(at) = logs.binary_search_by_key(&shard.index, |log| log.shard) else {
+                continue;
+            };
+            if lacks_cursor(shard) {
+                continue;
             }
+            let mut log = LogCursor::new(node, shard, self.selection).await?;
+            // All events of a shard that was added meanwhile are new.
+            if !self.awaited.contains(&shard.index) {
+                log.next = shard.outline().first_offset();
+            }
+            logs.insert(at, log);
         }
         Ok(())
     }
@@ -197,6 +215,9 @@ impl EventCursor {
     /// Waits for an event or a shard. The node has the senders, so none of them is dropped.
     async fn changed(&mut self) {
         let mut changes = vec![self.map.changed().boxed()];
+        if self.logs.len() < self.node.shards.iter().count() {
+            changes.push(runtime::sleep(RETURN_INTERVAL).map(Ok).boxed());
+        }
         for log in &mut self.logs {
             changes.push(log.head.changed().boxed());
         }

@@ -14,6 +14,7 @@ use meridian_proto::cluster::v1::{self, area_positions_query as by_area};
 use meridian_shard::ShardState;
 
 use crate::device_states::{departure, located_of, shown_position};
+use crate::gaps::readable_shards;
 use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, ask_all, caller_regions,
     count_of, read_all, sees,
@@ -158,7 +159,7 @@ pub async fn candidates_in(
     fences_revision: u64,
 ) -> Result<BTreeSet<String>, QueryFailure> {
     let mut keys = BTreeSet::new();
-    for shard in node.shards.iter() {
+    for shard in readable_shards(node)? {
         // A shard gets a change of the fences after the meta group.
         let lags = shard.outline().fences_revision() < fences_revision;
         let area = match area {
@@ -230,7 +231,7 @@ async fn without_moved(
     }
     let mut moves = BTreeMap::new();
     for (to, query) in leaving {
-        if let Some(shard) = node.shards.named(&to) {
+        if let Some(shard) = node.shards.named(&to).filter(|shard| !shard.is_missing()) {
             for entry in ask(node, shard, &query).await?.devices {
                 moves.insert((to.clone(), entry.key), entry.moves);
             }

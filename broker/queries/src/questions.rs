@@ -18,6 +18,8 @@ use meridian_proto::cluster::v1;
 use meridian_shard::Offset;
 use prost::Message;
 
+use crate::gaps::readable_shards;
+
 /// Devices in one answer. A longer list continues with another question.
 pub const ANSWER_DEVICES_MAX: usize = 2000;
 /// The [`ShardQuery::TIMEOUT`] of a query that reads much of a shard.
@@ -70,13 +72,17 @@ pub enum AnswerError {
     EventLog(#[from] std::io::Error),
 }
 
-/// Why a shard was not read. No text names the shard, which may be the region of another tenant.
+/// Why a shard was not read. No text names a shard that may be the region of another tenant.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryFailure {
     #[error("this node cannot read one of its shards ({0}): try again, or ask another node")]
     Here(#[source] AnswerError),
     #[error("a part of the data is on other nodes, which have not answered: try again")]
     Unanswered,
+    #[error(
+        "the shard {shard} has no majority, and the request needs it: try again later, or ask only for other regions"
+    )]
+    Missing { shard: String },
 }
 
 impl OperationError for QueryFailure {
@@ -123,14 +129,22 @@ pub(crate) async fn ask_all<'a, Q: ShardQuery>(
     read_all(node, |shard| ask(node, shard, query)).await
 }
 
-/// Calls `read` for each shard: for one replica of this node after the other, and then for all
-/// other shards at once. The results are in the order of the shard map.
+/// [`read_each`] for all shards, as far as the rule for [gaps](crate::gaps) needs them.
 pub(crate) async fn read_all<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
     node: &'a Node,
     read: impl Fn(&'a Shard) -> F,
 ) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {
+    read_each(readable_shards(node)?, read).await
+}
+
+/// Calls `read` for each shard: for one replica of this node after the other, and then for all
+/// other shards at once. The results are in the order of the shard map.
+pub(crate) async fn read_each<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
+    shards: Vec<&'a Shard>,
+    read: impl Fn(&'a Shard) -> F,
+) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {
     let (mut found, mut others, mut asked) = (Vec::new(), Vec::new(), Vec::new());
-    for shard in node.shards.iter() {
+    for shard in shards {
         if shard.has_replica() {
             found.push((shard, read(shard).await?));
         } else {
@@ -156,9 +170,13 @@ pub(crate) fn unanswered(error: &dyn std::fmt::Display) -> QueryFailure {
     QueryFailure::Unanswered
 }
 
-/// Waits until this node has a replica or the outline of each shard.
+/// Waits until this node has a replica or the outline of each shard that is not down.
 pub(crate) async fn wait_for_outlines(node: &Node) -> Result<(), QueryFailure> {
-    let are_known = || node.shards.iter().all(Shard::is_known);
+    let are_known = || {
+        node.shards
+            .iter()
+            .all(|shard| shard.is_known() || shard.is_down())
+    };
     let known = runtime::poll_until(runtime::now() + RETRY_TIMEOUT, OUTLINE_INTERVAL, are_known);
     known.await.then_some(()).ok_or(QueryFailure::Unanswered)
 }

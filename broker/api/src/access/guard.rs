@@ -23,6 +23,7 @@ use crate::access::client::ApiPeer;
 use crate::access::cors::{self, has_foreign_origin, opens_socket};
 use crate::access::permissions::{Callers, Permission, is_for_repair, permission};
 use crate::access::recording::Recording;
+use crate::http::missing_shards;
 
 /// Time limit of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,9 +84,10 @@ pub(crate) async fn authorise(
     let response = if let Err(problem) = admit(permission, &caller) {
         problem.into_response()
     } else {
+        let regions = caller.scope().regions().clone();
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(proof);
-        next.run(request).await
+        missing_shards::run(&regions, request, next).await
     };
     if let Some(recording) = recording {
         let object = response.extensions().get().cloned();

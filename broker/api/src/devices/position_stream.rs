@@ -22,6 +22,8 @@ use meridian_core::areas::{
     position_topics, too_many_devices,
 };
 use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
+use meridian_queries::gaps;
 use serde_json::json;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
@@ -124,6 +126,8 @@ pub(crate) async fn follow(
     )]
     let subscription = areas.subscribe(filter, start, Arc::default(), wake);
     let stream = PositionStream {
+        node: Arc::clone(&api.node),
+        scope: caller.scope().clone(),
         subscription,
         news,
         closed: areas.closed(),
@@ -173,6 +177,8 @@ fn place(api: &Api, scope: &Scope, parameters: &Parameters) -> Result<Subscribed
 }
 
 struct PositionStream {
+    node: Arc<Node>,
+    scope: Scope,
     subscription: Arc<AreaSubscription>,
     /// Notified when the subscription has something to take.
     news: Arc<Notify>,
@@ -217,18 +223,34 @@ impl PositionStream {
         }
     }
 
+    /// The shards of the caller's regions that the search lacks; `None` while it waits for one that
+    /// is not down.
+    fn missing_shards(&self) -> Option<Vec<String>> {
+        let mut names = Vec::new();
+        for index in self.subscription.unsearched_shards()? {
+            let shard = Some(self.node.shards.get(index)).filter(|shard| shard.is_down())?;
+            if gaps::concerns(&self.node, shard, self.scope.regions()) {
+                names.push(shard.name.clone());
+            }
+        }
+        Some(names)
+    }
+
     /// The events that are there now.
     fn events(&mut self) -> Vec<u8> {
         let mut events = Vec::new();
         if !self.has_reset {
             // Before the search is complete, the devices to keep are not known.
-            if !self.subscription.is_complete() {
+            let Some(missing) = self.missing_shards() else {
                 return events;
-            }
+            };
             self.has_reset = true;
             let kept = self.subscription.reported();
             let kept: Vec<String> = kept.iter().map(|topic| key(topic.as_str())).collect();
-            let data = json!({ "keep": kept });
+            let mut data = json!({ "keep": kept });
+            if !missing.is_empty() {
+                data["missing_shards"] = json!(missing);
+            }
             let _infallible = write!(events, "event: reset\ndata: {data}\n\n");
         }
         while events.len() < PART_BYTES_MAX

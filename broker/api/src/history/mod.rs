@@ -5,12 +5,13 @@ mod sealed;
 
 use meridian_auth::Scope;
 use meridian_gateways::http::HttpProblem;
+use meridian_queries::gaps;
 use meridian_queries::history::{self, EventOrder, HistoryRequest, StoredEvents, TimeRange};
 use meridian_shard::log;
 use sealed::CursorSeal;
 
 use crate::Api;
-use crate::http::answer::{Long, PageMeta, Paged};
+use crate::http::answer::{Long, Paged};
 use crate::http::request::Parameters;
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
@@ -43,19 +44,14 @@ pub(crate) async fn page<T: Send + 'static>(
         cursor,
         limit,
     };
-    let page = history::page(&api.node, scope, request, pick).await?;
+    let page = history::page(&api.node, scope, request, pick);
+    let page = gaps::within(scope.regions(), parameters.get("region"), page).await?;
     let shown = |cursor: String| match &seal {
         Some(seal) => seal.seal(&cursor),
         None => cursor,
     };
-    let meta = PageMeta {
-        cursor: page.cursor.map(shown),
-        next: page.next.map(shown),
-        log_since: Some(page.complete_since_ms.map(Long)),
-        hint: None,
-    };
-    Ok(Paged {
-        data: page.results,
-        meta,
-    })
+    let mut answer = Paged::new(page.results, page.cursor.map(shown));
+    answer.meta.next = page.next.map(shown);
+    answer.meta.log_since = Some(page.complete_since_ms.map(Long));
+    Ok(answer)
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use async_graphql::{SimpleObject, scalar};
+use meridian_queries::gaps;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, Ref, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
@@ -47,6 +48,10 @@ pub(crate) struct PageMeta {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) hint: Option<String>,
+    /// The shards whose data the answer lacks, because no replica of them answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) missing_shards: Option<Vec<String>>,
 }
 
 /// One page of a list. The description of a route names it by an alias, such as `DevicePage`,
@@ -62,6 +67,7 @@ impl<T> Paged<T> {
     pub(crate) fn new(data: Vec<T>, cursor: Option<String>) -> Self {
         let meta = PageMeta {
             cursor,
+            missing_shards: Some(gaps::accepted()).filter(|names| !names.is_empty()),
             ..PageMeta::default()
         };
         Paged { data, meta }

@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod answer;
 pub(crate) mod condition;
+pub(crate) mod missing_shards;
 pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod shared_parameters;

@@ -11,11 +11,13 @@ use meridian_base::runtime::wall_ms;
 use meridian_base::startup::{REACH_TIMEOUT, Startup};
 use meridian_base::telemetry;
 use meridian_cluster::{NotReady, disk_full};
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_raft::SpaceLevel;
 use meridian_shard::META_GROUP;
 
 use crate::access::caller::Caller;
+use crate::http::request::Lenient;
 use crate::operate::{backup, consumer_lag};
 use crate::tenants::usage;
 use crate::{Api, ApiState};
@@ -43,16 +45,27 @@ pub(crate) async fn starting_in_order(State(startup): State<Arc<Startup>>) -> im
 }
 
 /// Readiness of the node for clients.
+///
+/// A node stays ready while the shard of a region has no majority, and names that shard.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "readyz",
+    params(("strict" = Option<bool>, Query,
+        description = "With `true`, each shard must serve. Ask this before you stop another node.")),
     responses(
         (status = 200, body = String, description = "The node is ready"),
         (status = 503, body = String,
             description = "The node is not ready; the text has the reason and the next step"),
     ),
 )]
-pub(crate) async fn ready(State(api): ApiState) -> impl IntoResponse {
-    readiness(&api.node)
+pub(crate) async fn ready(
+    State(api): ApiState,
+    Lenient(parameters): Lenient,
+) -> Result<impl IntoResponse, HttpProblem> {
+    let not_ready = match parameters.boolean("strict")? {
+        Some(true) => api.node.cluster.readiness.not_strictly_ready(),
+        _ => api.node.cluster.readiness.not_ready(),
+    };
+    Ok(readiness(&api.node, not_ready))
 }
 
 /// Readiness for an ordered start, in which each node starts only when the one before is ready.
@@ -73,7 +86,7 @@ pub(crate) async fn ready_in_order(State(api): ApiState) -> impl IntoResponse {
         node.cluster.uptime() >= REACH_TIMEOUT && node.cluster.readiness.lacks_nodes();
     // A node that stands by may do so for years.
     in_order(
-        readiness(node),
+        readiness(node, node.cluster.readiness.not_ready()),
         lacks_nodes || node.cluster.meta.is_standby(),
     )
 }
@@ -86,17 +99,21 @@ fn in_order((status, text): (StatusCode, String), lacks_nodes: bool) -> (StatusC
     (StatusCode::OK, format!("the next node can start\n{text}"))
 }
 
-fn readiness(node: &Node) -> (StatusCode, String) {
-    if let Some(not_ready) = node.cluster.readiness.not_ready() {
+fn readiness(node: &Node, not_ready: Option<NotReady>) -> (StatusCode, String) {
+    if let Some(not_ready) = not_ready {
         let body = format!("{}\n{}\n", not_ready.reason(), not_ready.next_step());
         return (StatusCode::SERVICE_UNAVAILABLE, body);
     }
+    let mut lines = vec!["ready".to_owned()];
     let space = node.cluster.vitals.space();
     if space.level() > SpaceLevel::Ample {
-        let disk = disk_full(space.free(), space.min_free());
-        return (StatusCode::OK, format!("ready\n{disk}\n"));
+        lines.push(disk_full(space.free(), space.min_free()));
     }
-    (StatusCode::OK, "ready\n".to_owned())
+    let lacking = node.cluster.readiness.waiting_for();
+    if !lacking.is_empty() {
+        lines.push(format!("without the shards: {}", lacking.join(" ")));
+    }
+    (StatusCode::OK, lines.join("\n") + "\n")
 }
 
 /// The metrics, in the Prometheus text format.
@@ -222,7 +239,8 @@ fn measure_groups(node: &Node) {
     for shard in node.shards.iter() {
         let status = node.cluster.groups.shard_status(shard);
         joint(&shard.name, &status);
-        let leads = if shard.group.is_leader() { 1.0 } else { 0.0 };
+        // A leader that has lost its majority keeps its role, and must not silence the alert.
+        let leads = f64::from(u8::from(shard.group.is_leader() && !shard.is_down()));
         metrics::gauge!("meridian_raft_leader", "shard" => shard.name.clone()).set(leads);
         metrics::gauge!("meridian_raft_applied_index", "shard" => shard.name.clone())
             .set(status.applied_index as f64);

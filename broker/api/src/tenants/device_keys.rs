@@ -39,7 +39,12 @@ pub(crate) async fn separate_tenant_devices(node: &Node, scope: &Scope) -> Resul
 }
 
 fn are_shards_switched(node: &Node) -> bool {
-    let mut shards = node.shards.iter();
+    // All shards had switched before the first tenant was added.
+    let has_tenants = node.broker.auth.cluster().has_tenants();
+    let mut shards = node
+        .shards
+        .iter()
+        .filter(|shard| !(has_tenants && shard.is_down()));
     shards.all(|shard| shard.outline().settings().devices_by_tenant)
 }
 

@@ -238,11 +238,12 @@ impl AreaSubscription {
         &self.place
     }
 
-    /// Whether all devices in the area were searched for, so that no position of the beginning is
-    /// missing.
+    /// The shards that have not answered the search; `None` until all others were searched.
     #[must_use]
-    pub fn is_complete(&self) -> bool {
-        self.state.lock().is_complete
+    pub fn unsearched_shards(&self) -> Option<Vec<ShardIndex>> {
+        let state = self.state.lock();
+        let silent = state.unsearched.as_ref().map(|(shards, _)| shards.clone());
+        silent.or(state.is_complete.then(Vec::new))
     }
 
     /// Whether the subscription has ended, because the areas of the client have too many devices.
@@ -417,11 +418,8 @@ impl AreaSubscription {
             self.observe(&[], Some((shard, head)));
         }
         let mut state = self.state.lock();
-        if !silent.is_empty() {
-            state.unsearched = Some((silent, start));
-            return;
-        }
-        (state.is_complete, state.unsearched) = (true, None);
+        state.is_complete |= silent.is_empty();
+        state.unsearched = (!silent.is_empty()).then_some((silent, start));
         drop(state);
         (self.wake)();
     }

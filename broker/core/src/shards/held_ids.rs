@@ -87,7 +87,7 @@ impl Shards {
             };
             // Only a shard without such publications is removed.
             let held = held.or_else(|| shard.is_removed().then(Vec::new));
-            if held.is_some() || runtime::since(begun) >= timeout {
+            if held.is_some() || shard.is_down() || runtime::since(begun) >= timeout {
                 return held;
             }
         }
@@ -133,11 +133,12 @@ impl Shards {
     fn holders_here(&self, once: &log::Once, topic: &TopicName) -> (Vec<ShardIndex>, Vec<&Shard>) {
         let (mut holders, mut unknown) = (Vec::new(), Vec::new());
         for shard in self.iter() {
-            let is_known = shard.is_known();
+            // Without an outline, the seals of the shard are not known.
+            let may_be_sealed = !shard.is_known() && self.map().may_have_topic(shard.index, topic);
             let state = shard.state.lock();
             if !state.is_outline() {
                 holders.extend(state.holds(once).then_some(shard.index));
-            } else if !is_known || state.is_topic_sealed(topic.as_str()) {
+            } else if may_be_sealed || state.is_topic_sealed(topic.as_str()) {
                 unknown.push(shard);
             }
         }

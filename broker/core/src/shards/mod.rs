@@ -27,6 +27,7 @@ mod leader;
 mod load;
 mod machine;
 mod open;
+mod outage;
 mod outline;
 mod overload;
 mod pipeline;
@@ -181,9 +182,12 @@ impl Shard {
 
     /// Waits until this replica has applied everything that was acknowledged on any node. Gives up
     /// after `timeout`, for example without a leader. Returns whether it has caught up; false at
-    /// once if this node uses no replica.
+    /// once if this node uses no replica, or if the shard is down.
     pub async fn catch_up(&self, timeout: Duration) -> bool {
         let attempt = || async {
+            if self.is_down() {
+                return Ok(false);
+            }
             match self.leader.catch_up(&self.leading).await {
                 false if self.has_replica() => Err(()),
                 has_caught_up => Ok(has_caught_up),

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_proto::cluster::v1;
-use meridian_shard::Offset;
+use meridian_shard::{Offset, log};
 
 use super::{Question, Respondent, Shard, Shards, Unanswered};
+
+/// How long a node tries to catch up before it pays for that with a log entry.
+const WITHOUT_ENTRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The question for the end of a replica's log and of its events.
 pub(super) struct AskProgress;
@@ -51,6 +54,20 @@ impl Shards {
         }
         let asked = self.ask_progress(shard, Respondent::CurrentReplica);
         matches!(runtime::timeout(timeout, asked).await, Ok(Ok(_)))
+    }
+
+    /// The same for a cluster that may be slow. Each attempt to catch up aims at a newer entry, so a
+    /// replica that always lags fails them all. It does apply a command of its own node, though.
+    pub async fn catch_up_patiently(&self, shard: &Shard, timeout: Duration) -> bool {
+        let caught_up = async {
+            let nothing = log::command::Body::Tick(log::Tick::default());
+            self.catch_up_with(shard, WITHOUT_ENTRY_TIMEOUT).await
+                || shard.propose(nothing).await.is_ok()
+        };
+        shard
+            .unless_down(runtime::timeout(timeout, caught_up))
+            .await
+            == Some(Ok(true))
     }
 
     /// The offset of the next event of a shard. The answers to later questions include all earlier

@@ -112,6 +112,9 @@ impl Shards {
         respondent: Respondent,
     ) -> Result<Q::Answer, Unanswered> {
         let attempt = || async {
+            if respondent != Respondent::Replica && shard.is_down() {
+                return Err("it has no majority".to_owned());
+            }
             let is_here = match respondent {
                 Respondent::Leader => shard.leader.is_here(),
                 _ => shard.has_replica(),
@@ -151,7 +154,7 @@ impl Shards {
 
 impl Shard {
     /// Repeats an attempt to read this shard until it succeeds, `timeout` has passed, or the shard
-    /// is removed. An attempt returns a failure that must not be repeated inside its `Ok`.
+    /// is removed or down. An attempt returns a failure that must not be repeated inside its `Ok`.
     ///
     /// # Errors
     /// [`Unanswered`], with the error of the last attempt.
@@ -160,15 +163,20 @@ impl Shard {
         timeout: Duration,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, Unanswered> {
-        let unless_removed = || {
+        let unless_hopeless = || {
             attempt().map(|result| match result {
-                Err(reason) if !self.is_removed() => Err(reason),
+                Err(reason) if !self.is_removed() && !self.is_down() => Err(reason),
                 last => Ok(last),
             })
         };
         let read =
-            runtime::retry_until(runtime::now() + timeout, RETRY_DELAY, unless_removed).await;
-        read.flatten().map_err(|reason| Unanswered {
+            runtime::retry_until(runtime::now() + timeout, RETRY_DELAY, unless_hopeless).await;
+        let read = read.flatten();
+        if read.is_err() && self.is_down() {
+            // A caller that asks again at once must not keep its thread busy.
+            runtime::sleep(RETRY_DELAY).await;
+        }
+        read.map_err(|reason| Unanswered {
             shard: self.name.clone(),
             reason,
         })

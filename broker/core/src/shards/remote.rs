@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
@@ -27,6 +28,15 @@ pub struct Remote {
     noted: Mutex<Option<Instant>>,
     /// When each source has last failed.
     failures: Mutex<BTreeMap<NodeId, Instant>>,
+    outage: Mutex<Option<ShardOutage>>,
+    outage_count: AtomicU64,
+}
+
+/// The replicas that other nodes have of a shard that is down.
+struct ShardOutage {
+    survivors: Vec<NodeId>,
+    /// Those that are new enough for the questions of this node.
+    sources: Vec<NodeId>,
 }
 
 impl Remote {
@@ -79,9 +89,33 @@ impl Remote {
     pub fn source(&self) -> Option<NodeId> {
         let mut failures = self.failures.lock();
         failures.retain(|_, failed| runtime::since(*failed) < FAILURE_LIFETIME);
-        let sources = self.sources.lock();
+        let (outage, reported) = (self.outage.lock(), self.sources.lock());
+        let sources = outage.as_ref().map_or(&*reported, |outage| &outage.sources);
         let failed = |source: &NodeId| failures.get(source).copied();
         sources.iter().copied().min_by_key(failed)
+    }
+
+    pub(super) fn note_outage(&self, survivors: Vec<NodeId>, sources: Vec<NodeId>) {
+        let before = self
+            .outage
+            .lock()
+            .replace(ShardOutage { survivors, sources });
+        (self.outage_count).fetch_add(u64::from(before.is_none()), Ordering::AcqRel);
+    }
+
+    /// Records that the shard has a majority. Returns whether it was down.
+    pub fn end_outage(&self) -> bool {
+        self.outage.lock().take().is_some()
+    }
+
+    /// How often the shard has gone down since this node has started.
+    pub fn outage_count(&self) -> u64 {
+        self.outage_count.load(Ordering::Acquire)
+    }
+
+    /// The other nodes whose replicas answer; `None` unless the shard is down.
+    pub(crate) fn survivors(&self) -> Option<Vec<NodeId>> {
+        Some(self.outage.lock().as_ref()?.survivors.clone())
     }
 
     /// Records that `source` has not answered, or lags.

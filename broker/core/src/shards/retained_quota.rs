@@ -188,6 +188,8 @@ impl RetainedQuota {
         for (shard, answer) in ask_each(shards, shards.iter().collect(), query).await {
             let last_bound = || self.usage.lock().remote.at_most(shard, &user);
             let of_user = answer.map(|answer| answer.of_user);
+            // A limit that is too wide for a while is better than no retained message at all.
+            let last_bound = || last_bound().or(shards.get(shard).is_down().then_some(0));
             count += of_user.or_else(|unanswered| last_bound().ok_or(unanswered))?;
         }
         Ok((count < max).then_some(Some(room)).ok_or(OverQuota))

@@ -6,7 +6,10 @@
 //! A device therefore has one state, wherever it publishes. Each step is a log command that can be
 //! repeated. The shard states show how far the move has come, so any node can continue it after
 //! another node has failed. [`run`] completes moves that were left unfinished, and returns devices
-//! that were moved for a late fix.
+//! that were moved for a late fix. Only while a shard is down can a device get a second state,
+//! which `twins` ends.
+
+mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +28,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::Tracking;
 use super::questions::LeftPosition;
+use super::search::EXISTS_TIMEOUT;
 use super::traces::{DeviceLocation, DeviceSearch, Searched, trace_in};
 use crate::router::ShardIndex;
 use crate::shards::{CommandRefusal, Proposal, Respondent, Shard, Waiter};
@@ -52,13 +56,19 @@ const SEARCHES_AT_ONCE: usize = 256;
 #[derive(Debug, Default)]
 pub struct Freshness {
     asked: AtomicU64,
-    /// The last request whose answers, and those of all earlier ones, have arrived.
-    answered: tokio::sync::Mutex<u64>,
+    /// The last request whose answers, and those of all earlier ones, have arrived, and the shards
+    /// that have given none.
+    answered: tokio::sync::Mutex<(u64, Vec<ShardIndex>)>,
 }
 
-/// Devices that have changed their region lately, by their keys.
+/// The devices at which this node must look again, by their keys.
 #[derive(Debug, Default)]
-pub struct Crossed(Mutex<BTreeMap<String, LastFix>>);
+pub struct Crossed {
+    /// Those that have changed their region lately.
+    moved: Mutex<BTreeMap<String, LastFix>>,
+    /// Those that it has taken for new while a shard was down, and when.
+    presumed_new: Mutex<BTreeMap<String, Instant>>,
+}
 
 /// The last fix of a device before it changed its region.
 #[derive(Debug, Clone)]
@@ -110,7 +120,7 @@ impl Tracking {
             (false, false) => self.places.expected(device, (to, region)),
         }
         if let Some(last) = last.filter(|last| last.region != region) {
-            let mut crossed = self.crossed.0.lock();
+            let mut crossed = self.crossed.moved.lock();
             let known = crossed.entry(device.to_owned());
             let known = known.or_insert_with(|| last.clone());
             // After a late fix, the device is still to return to its first region.
@@ -144,7 +154,7 @@ impl Tracking {
     /// Returns the devices that have changed their region for a late fix.
     async fn return_devices(&self) {
         let due = {
-            let mut crossed = self.crossed.0.lock();
+            let mut crossed = self.crossed.moved.lock();
             let all = std::mem::take(&mut *crossed).into_iter();
             let is_due = |(_, last): &(String, LastFix)| runtime::since(last.since) >= RETURN_DELAY;
             let (due, rest): (BTreeMap<_, _>, BTreeMap<_, _>) = all.partition(is_due);
@@ -160,7 +170,7 @@ impl Tracking {
             }
             if join_all(returns).await.contains(&false) {
                 // The shards may be unavailable for a while.
-                self.crossed.0.lock().extend(due);
+                self.crossed.moved.lock().extend(due);
                 return;
             }
         }
@@ -199,24 +209,36 @@ impl Tracking {
         mut search: DeviceSearch,
     ) -> Result<bool, CommandRefusal> {
         let begun = runtime::now();
-        let (mut is_fresh, mut earlier) = (false, None);
+        let (mut lagging, mut earlier) = (None, None);
         loop {
+            // A device that was released to such a shard could publish nowhere until its return.
+            if self.shards.get(to).is_down() {
+                return Err(CommandRefusal::Unavailable);
+            }
+            let caught_up = lagging.take().or(self.is_alone.then(Vec::new));
             let is_reliable = search.has_state()
                 || search.proves_absence(earlier.as_ref())
-                || search.searched == Searched::Replicas && (is_fresh || self.is_alone);
-            is_fresh = false;
+                || self
+                    .may_be_new(device, &search, caught_up.as_deref())
+                    .await?;
             let done = match search.location() {
                 // Another node may have created the device a moment ago.
                 _ if !is_reliable => {
-                    is_fresh = search.searched == Searched::Replicas
-                        && self.has_all_shards()
-                        && self.catch_up_all().await;
-                    let asks_again = is_fresh || search.searched == Searched::AllLeaders;
+                    if search.searched == Searched::Replicas && self.has_all_shards() {
+                        lagging = Some(self.lagging_shards().await);
+                    }
+                    let is_first = lagging.is_some() && caught_up.is_none();
+                    let asks_again = is_first || search.searched == Searched::AllLeaders;
                     (asks_again.then_some(None)).ok_or(CommandRefusal::Unavailable)
                 }
                 DeviceLocation::Nowhere => return Ok(false),
                 DeviceLocation::Here(shard, trace) if shard == to && trace.region == region => {
                     return Ok(true);
+                }
+                // The move would overwrite the other state, which has the end of a track.
+                DeviceLocation::Here(shard, _) if shard != to && search.has_state_in(to) => {
+                    let united = self.unite(device, &search).await;
+                    united.and(Err(CommandRefusal::Unavailable))
                 }
                 DeviceLocation::Here(shard, trace) => {
                     let left = self.leave(device, (shard, trace), (to, region)).await;
@@ -233,7 +255,11 @@ impl Tracking {
                     forgotten.map(|()| None)
                 }
             };
-            let is_late = runtime::since(begun) > DEVICE_MOVE_TIMEOUT;
+            let timeout = match search.newest() {
+                Some(_) => DEVICE_MOVE_TIMEOUT,
+                None => EXISTS_TIMEOUT,
+            };
+            let is_late = runtime::since(begun) > timeout;
             match done {
                 Err(CommandRefusal::Moved) => return Err(CommandRefusal::Moved),
                 Err(_) if is_late => return Err(CommandRefusal::Unavailable),
@@ -243,6 +269,40 @@ impl Tracking {
             let next = self.search_after(device, done.ok().flatten()).await;
             earlier = Some(std::mem::replace(&mut search, next));
         }
+    }
+
+    /// Whether a device of which `search` has found no state may get a new one. `lagging` is the
+    /// result of [`Tracking::lagging_shards`] just before the search, if there is one.
+    ///
+    /// # Errors
+    /// [`CommandRefusal::Unavailable`] if a shard that is down has the device.
+    async fn may_be_new(
+        &self,
+        device: &str,
+        search: &DeviceSearch,
+        lagging: Option<&[ShardIndex]>,
+    ) -> Result<bool, CommandRefusal> {
+        match (search.searched, lagging) {
+            (Searched::Replicas, Some([])) => return Ok(true),
+            (Searched::Replicas, Some(lagging)) => {
+                let mut lacking = self.possible_shards(device);
+                lacking.retain(|shard| lagging.contains(&shard.index));
+                if lacking.is_empty() || !lacking.iter().all(|shard| shard.is_down()) {
+                    return Ok(lacking.is_empty());
+                }
+            }
+            (Searched::LiveLeaders, _) => {}
+            _ => return Ok(false),
+        }
+        if search.newest().is_some() {
+            return Ok(false);
+        }
+        match self.is_unknown_to_survivors(device).await {
+            Some(true) => self.presume_new(device),
+            Some(false) => return Err(CommandRefusal::Unavailable),
+            None => return Ok(false),
+        }
+        Ok(true)
     }
 
     /// Searches for a device after a step of its move. If other nodes must be asked, the leader of
@@ -317,20 +377,28 @@ impl Tracking {
     /// Waits until all replicas of this node have applied everything that was acknowledged on any
     /// node, and so will each replica that answers its questions. Returns whether they have.
     pub async fn catch_up_all(&self) -> bool {
+        self.lagging_shards().await.is_empty()
+    }
+
+    /// Does the same, and returns the shards with which this node has not caught up.
+    async fn lagging_shards(&self) -> Vec<ShardIndex> {
         let wanted = self.freshness.asked.fetch_add(1, Ordering::AcqRel) + 1;
         let mut answered = self.freshness.answered.lock().await;
-        if *answered >= wanted {
-            return true;
+        if answered.0 < wanted {
+            let covers = self.freshness.asked.load(Ordering::Acquire);
+            let mut waits = Vec::new();
+            for shard in self.shards.iter() {
+                waits.push(async move {
+                    let has_all = self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT).await;
+                    (!has_all).then_some(shard.index)
+                });
+            }
+            *answered = (
+                covers,
+                join_all(waits).await.into_iter().flatten().collect(),
+            );
         }
-        let covers = self.freshness.asked.load(Ordering::Acquire);
-        let shards = self.shards.iter();
-        let caught_up = shards.map(|shard| self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT));
-        let caught_up = join_all(caught_up).await;
-        let have_all = caught_up.into_iter().all(|has_caught_up| has_caught_up);
-        if have_all {
-            *answered = covers;
-        }
-        have_all
+        answered.1.clone()
     }
 
     async fn step(
@@ -490,12 +558,16 @@ impl Tracking {
         region: String,
         left: Option<&str>,
     ) -> Result<(), CommandRefusal> {
-        let is_fresh = self.is_alone || self.has_all_replicas() && self.catch_up_all().await;
+        let mut is_fresh = self.is_alone;
+        if !is_fresh && self.has_all_replicas() {
+            let (lagging, possible) = (self.lagging_shards().await, self.possible_shards(device));
+            is_fresh = !possible.iter().any(|shard| lagging.contains(&shard.index));
+        }
         let search = self.search(device).await;
         let is_complete = match search.searched {
             Searched::Replicas => is_fresh,
             Searched::AllLeaders => true,
-            Searched::SomeShards => search.shard().is_some(),
+            Searched::LiveLeaders | Searched::SomeShards => search.shard().is_some(),
         };
         if !is_complete {
             return Err(CommandRefusal::Unavailable);
@@ -580,6 +652,10 @@ impl Tracking {
         };
         let moves = leaving.moves;
         let next = self.shards.named(&leaving.to);
+        // The wait for it would hold up the moves to other shards.
+        if next.is_some_and(Shard::is_down) {
+            return;
+        }
         let expected = next.map(|next| (next.index, moves + 1));
         let search = self.search_after(device, expected).await;
         let is_newest = matches!(search.location(), DeviceLocation::InTransit(_, newest) if newest.moves == moves);
@@ -590,7 +666,7 @@ impl Tracking {
                 .newest()
                 .is_some_and(|(_, newest)| newest.moves > moves);
             if let Some(region) = leaving.position_region
-                && (is_taken || search.searched != Searched::SomeShards)
+                && (is_taken || !search.lacks_shards())
             {
                 let settle = log::SettleDevice {
                     device: device.to_owned(),
@@ -617,6 +693,7 @@ fn position_topic(region: &str, device: &str) -> Option<TopicName> {
 /// that this node has moved for a late fix.
 pub async fn run(tracking: Arc<Tracking>, mut stop: watch::Receiver<bool>) {
     let mut seen: BTreeMap<ShardIndex, BTreeSet<String>> = BTreeMap::new();
+    let mut twins = twins::TwinSearch::default();
     loop {
         tokio::select! {
             biased;
@@ -641,12 +718,14 @@ pub async fn run(tracking: Arc<Tracking>, mut stop: watch::Receiver<bool>) {
             }
         }
         tracking.return_devices().await;
+        twins.advance(&tracking).await;
     }
 }
 
 /// The devices that `shard` has released and whose states it still has, if this node leads it.
 fn leaving_devices(shard: &Shard) -> BTreeSet<String> {
-    match shard.leading.leads().then(|| shard.replica()).flatten() {
+    let leads = shard.leading.leads() && !shard.is_down();
+    match leads.then(|| shard.replica()).flatten() {
         Some(state) => state.leaving_devices().map(str::to_owned).collect(),
         None => BTreeSet::new(),
     }

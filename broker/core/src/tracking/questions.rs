@@ -3,6 +3,7 @@
 use meridian_proto::cluster::v1;
 
 use super::repetitions::Repetition;
+use super::traces::trace_in;
 use crate::shards::{HeldIds, Question, RetainedUsage, Shard, Shards, WillIds};
 
 /// The position that a shard retains for a device in a region.
@@ -24,6 +25,26 @@ impl Question for LeftPosition {
         Ok(v1::LeftPositionAnswer {
             position: position.cloned(),
         })
+    }
+}
+
+/// Those of some devices of which a replica has a trace.
+pub(super) struct TracedDevices;
+
+impl Question for TracedDevices {
+    const NAME: &'static str = "traced_devices";
+    type Query = v1::NameList;
+    type Answer = v1::NameList;
+
+    async fn answer(
+        &self,
+        _: &Shards,
+        shard: &Shard,
+        mut keys: Self::Query,
+    ) -> Result<Self::Answer, String> {
+        let state = shard.answering_replica()?;
+        keys.names.retain(|key| trace_in(&state, key).is_some());
+        Ok(keys)
     }
 }
 
@@ -50,6 +71,7 @@ impl Question for TopicSeal {
 pub fn register(shards: &Shards) {
     let questions = &shards.questions;
     questions.register(LeftPosition);
+    questions.register(TracedDevices);
     questions.register(TopicSeal);
     questions.register(Repetition);
     questions.register(HeldIds);

@@ -15,10 +15,11 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 
 use super::Tracking;
+use super::questions::TracedDevices;
 use super::search_batches::SharedReply;
 use super::traces::{DeviceLocation, DeviceSearch, Searched, trace_in};
 use crate::router::ShardIndex;
-use crate::shards::{CommandRefusal, Shard};
+use crate::shards::{CommandRefusal, Question as _, Respondent, Shard};
 
 /// How long a search that has found the device waits for the other nodes. They matter only if two
 /// nodes have created the device at the same moment, so a silent one must not hold the device up.
@@ -27,8 +28,9 @@ const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(50);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader without answers from a majority for this long does not delay its node's reply.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
-/// No further attempt to learn whether a device exists begins after this time.
-const EXISTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for the proof that a device is new. By then, a shard that has lost its majority
+/// counts as down.
+pub(super) const EXISTS_TIMEOUT: Duration = Duration::from_secs(9);
 /// Delay between two such attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -65,11 +67,25 @@ impl Tracking {
 
     /// Searches all shards.
     pub(super) async fn search(&self, device: &str) -> DeviceSearch {
+        self.search_until(device, |search| search.shard().is_some())
+            .await
+    }
+
+    /// The same, but a state that is found does not end the wait for other leaders.
+    pub(super) async fn search_thoroughly(&self, device: &str) -> DeviceSearch {
+        self.search_until(device, |_| false).await
+    }
+
+    async fn search_until(
+        &self,
+        device: &str,
+        suffices: fn(&DeviceSearch) -> bool,
+    ) -> DeviceSearch {
         let here = self.search_replicas(device);
         if here.searched == Searched::Replicas {
             return here;
         }
-        Box::pin(self.search_leaders(device)).await
+        Box::pin(self.search_leaders(device, suffices)).await
     }
 
     /// Searches one shard, in the same way as [`Tracking::search`]. `None` without an answer.
@@ -84,16 +100,28 @@ impl Tracking {
         Some(search).filter(|search| !search.answered.is_empty())
     }
 
-    async fn search_leaders(&self, device: &str) -> DeviceSearch {
+    async fn search_leaders(
+        &self,
+        device: &str,
+        suffices: fn(&DeviceSearch) -> bool,
+    ) -> DeviceSearch {
         let map = self.shards.current_map.watch();
-        let leaders = self.shards.iter().filter_map(|shard| shard.leader.node());
+        let (down, needed): (Vec<&Shard>, Vec<&Shard>) = self
+            .possible_shards(device)
+            .into_iter()
+            .partition(|shard| shard.is_down());
+        let has_needed = |search: &DeviceSearch| {
+            (needed.iter()).all(|shard| search.answered.contains_key(&shard.index))
+        };
+        let live = self.shards.iter().filter(|shard| !shard.is_down());
+        let leaders = live.filter_map(|shard| shard.leader.node());
         let leaders: BTreeSet<NodeId> = leaders.collect();
         let asked = leaders.into_iter().map(|node| self.ask_node(node, device));
         let mut asked: FuturesUnordered<_> = asked.collect();
         let mut search = DeviceSearch::new(Searched::SomeShards);
-        let mut found_at = None;
+        let mut decided_at = None;
         loop {
-            let next = match found_at {
+            let next = match decided_at {
                 None => asked.next().await,
                 Some(at) => {
                     let left = OTHER_NODES_TIMEOUT.saturating_sub(runtime::since(at));
@@ -104,17 +132,42 @@ impl Tracking {
             if let Some(reply) = reply {
                 self.add_reply(&mut search, &reply, |_| true);
             }
-            found_at = search
-                .shard()
-                .map(|_| found_at.unwrap_or_else(runtime::now));
+            let is_decided = suffices(&search) || has_needed(&search);
+            decided_at = is_decided.then(|| decided_at.unwrap_or_else(runtime::now));
         }
         // A region that has moved meanwhile may have taken the device past both answers.
         let is_same_map = matches!(map.has_changed(), Ok(false));
-        let has_answered = |shard: &Shard| search.answered.contains_key(&shard.index);
-        if is_same_map && self.has_all_shards() && self.shards.iter().all(has_answered) {
-            search.searched = Searched::AllLeaders;
+        if is_same_map && self.has_all_shards() && has_needed(&search) {
+            search.searched = match down.is_empty() {
+                true => Searched::AllLeaders,
+                false => Searched::LiveLeaders,
+            };
         }
         search
+    }
+
+    /// The shards that can have the device with this key.
+    pub(super) fn possible_shards(&self, device: &str) -> Vec<&Shard> {
+        let (map, keys) = (self.shards.map(), self.agreed.device_keys());
+        let is_possible = |shard: &&Shard| map.may_have_device(shard.index, keys, device);
+        self.shards.iter().filter(is_possible).collect()
+    }
+
+    /// Whether no replica that is left of the shards that are down has a trace of a device. `None`
+    /// if one of them has not answered.
+    pub(super) async fn is_unknown_to_survivors(&self, device: &str) -> Option<bool> {
+        let query = v1::NameList {
+            names: vec![device.to_owned()],
+        };
+        let (any_age, timeout) = ((Respondent::Replica, 0), TracedDevices::ATTEMPT_TIMEOUT);
+        let mut is_unknown = !self.knows_device(device);
+        for shard in self.possible_shards(device) {
+            for node in shard.remote.survivors().unwrap_or_default() {
+                let asked = shard.ask_within::<TracedDevices>(node, &query, any_age, timeout);
+                is_unknown &= asked.await.ok()?.names.is_empty();
+            }
+        }
+        Some(is_unknown)
     }
 
     async fn ask_node(&self, node: NodeId, device: &str) -> Option<SharedReply> {
@@ -212,6 +265,11 @@ impl Tracking {
             {
                 return Ok(search.has_state());
             }
+            if search.searched == Searched::LiveLeaders
+                && let Some(is_unknown) = self.is_unknown_to_survivors(device).await
+            {
+                return Ok(!is_unknown || search.newest().is_some());
+            }
             if runtime::since(begun) > EXISTS_TIMEOUT {
                 return Err(CommandRefusal::Unavailable);
             }
@@ -239,7 +297,7 @@ impl Tracking {
             return Whereabouts::Moved(shard);
         }
         let released = search.newest();
-        let released = released.filter(|_| search.searched == Searched::SomeShards);
+        let released = released.filter(|_| search.lacks_shards());
         let to = released.and_then(|(_, trace)| self.shards.named(&trace.to));
         Whereabouts::Uncertain(to.map(|to| to.index))
     }

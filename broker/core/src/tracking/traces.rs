@@ -78,10 +78,21 @@ pub(super) enum DeviceLocation<'a> {
 pub(super) enum Searched {
     /// The replicas of this node, which has one of each shard in question. They may lag.
     Replicas,
-    /// The leaders of all shards.
+    /// The leaders of all shards that can have the device.
     AllLeaders,
+    /// The same, except for shards that are down.
+    LiveLeaders,
     /// Not all shards. The others may have newer traces.
     SomeShards,
+}
+
+/// A state of a device. Of two, the greater one has the newer fix.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FoundState {
+    last_ms: i64,
+    pub(super) moves: u64,
+    pub(super) shard: ShardIndex,
+    pub(super) region: String,
 }
 
 /// The traces of one device.
@@ -91,6 +102,8 @@ pub(super) struct DeviceSearch {
     newest: Option<(ShardIndex, DeviceTrace)>,
     /// The shards that record the device as moved to another one.
     pub(super) released_in: Vec<ShardIndex>,
+    /// The shards that have a state of the device. Mostly there is one.
+    pub(super) states: Vec<FoundState>,
     /// The shards whose leaders have answered, each with its number of erasures.
     pub(super) answered: BTreeMap<ShardIndex, u64>,
 }
@@ -101,6 +114,7 @@ impl DeviceSearch {
             searched,
             newest: None,
             released_in: Vec::new(),
+            states: Vec::new(),
             answered: BTreeMap::new(),
         }
     }
@@ -109,6 +123,15 @@ impl DeviceSearch {
     pub(super) fn add(&mut self, shard: ShardIndex, trace: DeviceTrace) {
         if trace.kind() == DeviceTraceKind::Released {
             self.released_in.push(shard);
+        }
+        if trace.kind() == DeviceTraceKind::Here {
+            self.states.push(FoundState {
+                last_ms: trace.last_ms,
+                moves: trace.moves,
+                shard,
+                region: trace.region.clone(),
+            });
+            self.states.sort();
         }
         let order = |shard: ShardIndex, trace: &DeviceTrace| (age(trace), std::cmp::Reverse(shard));
         let is_newer =
@@ -143,6 +166,15 @@ impl DeviceSearch {
             DeviceLocation::Here(shard, _) => Some(shard),
             _ => None,
         }
+    }
+
+    /// Whether a shard that was not searched may have a newer trace.
+    pub(super) fn lacks_shards(&self) -> bool {
+        matches!(self.searched, Searched::LiveLeaders | Searched::SomeShards)
+    }
+
+    pub(super) fn has_state_in(&self, shard: ShardIndex) -> bool {
+        self.states.iter().any(|state| state.shard == shard)
     }
 
     /// Whether a state of the device was found.

@@ -13,7 +13,7 @@ use meridian_cluster::table::TableError;
 use meridian_core::command_receipts::{CommandDelivery, CommandReceipt};
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
-use meridian_queries::device_states::view;
+use meridian_queries::device_states::DeviceStates;
 use meridian_queries::questions::QueryFailure;
 
 use super::record::{
@@ -124,7 +124,11 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> 
             at_ms,
         } => {
             let key = node.cluster.agreed.device_keys().key(region, device);
-            let view = view(node, Scope::cluster(), &key).await?;
+            // A wait for a missing shard would hold up the receipts of all other devices.
+            let keys = [key.to_string()];
+            let view = DeviceStates::read_available(node, Scope::cluster(), &keys)
+                .await?
+                .view(&key);
             let is_in_region = view.is_some_and(|view| view.region == *region);
             let mut commands = node.records(Scope::cluster(), |all| of_device(all, &key));
             commands.retain(|one| one.withdrawn_ts.is_none());

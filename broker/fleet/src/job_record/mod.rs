@@ -9,7 +9,9 @@ use std::sync::Arc;
 use meridian_auth::{RecordOwner, Scope, VisibleRegions};
 use meridian_base::clock::wall_ms;
 use meridian_cluster::table::{RoomLimit, TableRecord};
+use meridian_core::shards::Shard;
 use meridian_node::node::Node;
+use meridian_queries::gaps;
 use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 pub use target::{JobTarget, JobTargetError};
@@ -111,6 +113,22 @@ impl JobRecord {
     pub(crate) fn needs_position(&self) -> bool {
         let has_area = self.target.as_ref().is_some_and(JobTarget::has_area);
         (self.only_while.iter()).any(|condition| has_area || *condition != JobCondition::Inside)
+    }
+
+    /// Whether `shard` can have devices that the job reaches.
+    pub(crate) fn concerns(&self, node: &Node, shard: &Shard) -> bool {
+        let (map, keys) = (node.shards.map(), node.cluster.agreed.device_keys());
+        let is_of_tenant =
+            |region: &str| keys.tenant(region).is_some() && !self.reaches(node, region);
+        match self.regions.names() {
+            Some(_) => gaps::concerns(node, shard, &self.regions),
+            None => !map.region_of_shard(shard.index).is_some_and(is_of_tenant),
+        }
+    }
+
+    /// Whether the job would lack devices for good if it began without `shard`.
+    pub(crate) fn needs_at_start(&self, node: &Node, shard: &Shard) -> bool {
+        self.target.is_some() && !self.include_later && self.concerns(node, shard)
     }
 
     /// Whether the job may send its command into `region` now.

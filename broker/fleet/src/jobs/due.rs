@@ -1,25 +1,55 @@
 //! Which devices of a job have not been sent their command, and the command for each of them.
 
 use meridian_auth::Scope;
+use meridian_core::shards::Shard;
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 
 use super::roster;
+use super::shares::WINDOW_DEVICES;
 use crate::commands::record::{CommandRecord, id_in_job};
 use crate::job_record::JobRecord;
 
 /// A command with conditions counts as expired this soon, milliseconds.
 const CONDITIONAL_EXPIRY_MS: i64 = 60_000;
 
-/// The keys of the devices of a job that have no command yet, sorted.
-pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
-    let devices = roster::devices(node, &job.id).into_iter();
+/// Whether a device of the job has no command yet.
+pub(super) fn has_waiting(node: &Node, job: &JobRecord) -> bool {
     node.records(Scope::cluster(), |all| {
-        let is_waiting =
-            |device: &String| !all.contains::<CommandRecord>(&id_in_job(&job.id, device));
-        devices.filter(is_waiting).collect()
+        let is_waiting = |key: &String| !all.contains::<CommandRecord>(&id_in_job(&job.id, key));
+        roster::parts(all, &job.id).any(|(_, part)| part.0.iter().any(is_waiting))
     })
+}
+
+/// The keys of up to [`WINDOW_DEVICES`] wanted devices that have no command yet, from the place
+/// `start` of the roster on and around its end. Also returns the place that follows them.
+pub(super) fn waiting(
+    node: &Node,
+    job: &JobRecord,
+    start: usize,
+    is_wanted: impl Fn(&str) -> bool,
+) -> (Vec<String>, usize) {
+    node.records(Scope::cluster(), |all| {
+        let parts = Vec::from_iter(roster::parts(all, &job.id));
+        let keys = || parts.iter().flat_map(|(_, part)| &part.0).enumerate();
+        let mut found = Vec::new();
+        for (at, key) in keys().skip(start).chain(keys().take(start)) {
+            if found.len() == WINDOW_DEVICES {
+                return (found, at);
+            }
+            if is_wanted(key) && !all.contains::<CommandRecord>(&id_in_job(&job.id, key)) {
+                found.push(key.clone());
+            }
+        }
+        (found, 0)
+    })
+}
+
+/// Whether the device with this key is in a shard that is down, or may be.
+pub(super) fn is_cut_off(node: &Node, device: &str, states: &DeviceStates) -> bool {
+    let has_it = |shard: &Shard| states.is_in(device, shard.index) && shard.is_down();
+    states.require(device).is_err() || node.shards.iter().any(has_it)
 }
 
 /// The region of the device with this key, if the job may send its command there.

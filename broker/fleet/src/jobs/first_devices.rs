@@ -7,6 +7,7 @@ use meridian_node::node::Node;
 use meridian_queries::device_keys::{DeviceKeyError, KeySearch};
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::fences::VisibleFences;
+use meridian_queries::gaps;
 use meridian_queries::questions::QueryFailure;
 
 use super::due;
@@ -74,7 +75,15 @@ pub(super) async fn in_target(
     let search = TargetSearch::new(node, job).ok_or(JobDevicesError::RemovedFence)?;
     let has_short_id = |key: &str| key.len() <= ID_BYTES_MAX;
     let is_any = |_: &str, _: &DeviceStates| true;
-    let found = search.find(DEVICES_MAX + 1, has_short_id, is_any).await?;
+    let found = search.find(DEVICES_MAX + 1, has_short_id, is_any);
+    let (found, missing) = gaps::accept(&job.regions, found).await;
+    let is_needed = |name: &String| {
+        (node.shards.named(name)).is_some_and(|shard| job.needs_at_start(node, shard))
+    };
+    if let Some(shard) = missing.into_iter().find(is_needed) {
+        return Err(QueryFailure::Missing { shard }.into());
+    }
+    let found = found?;
     match found.len() {
         0..=DEVICES_MAX => Ok(found),
         _ => Err(JobDevicesError::TooMany { field: "/target" }),
@@ -99,7 +108,7 @@ pub(super) async fn listed(
             for name in names[at..].iter().take(LOOKUPS_MAX) {
                 possible.extend(search.possible(name));
             }
-            states = DeviceStates::read(node, scope, &possible).await?;
+            states = DeviceStates::read_available(node, scope, &possible).await?;
         }
         let found = search.key(device, &states).and_then(|key| {
             let region = due::region(node, job, &key, &states);
@@ -112,6 +121,7 @@ pub(super) async fn listed(
             Ok(key) if key.len() <= ID_BYTES_MAX => Ok(key),
             Ok(_) => Err(JobDevicesError::LongId { field }),
             Err(DeviceKeyError::Unknown(device)) => {
+                (search.possible(&device).iter()).try_for_each(|key| states.require(key))?;
                 Err(JobDevicesError::UnknownDevice { field, device })
             }
             Err(DeviceKeyError::InSeveralRegions { .. }) => {

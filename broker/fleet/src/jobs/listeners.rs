@@ -3,7 +3,8 @@
 //! `subscriptions of each node ─► a record for each node ─► runner`. Only the node of a client
 //! knows the subscriptions of a session that ends with its connection.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,17 +14,19 @@ use meridian_cluster::ClientsCall;
 use meridian_cluster::duty::Lead;
 use meridian_cluster::table::{RoomLimit, TableRecord, delete_entry, key_of};
 use meridian_core::session::Audience;
+use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_queries::device_states::DeviceStates;
-use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
+use meridian_queries::questions::QueryFailure;
 use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 
 use super::conditions::JobConditions;
 use super::due;
 use super::roster::ID_BYTES_MAX;
+use super::shares::{JobOwner, JobWindows, in_turns};
 use crate::commands::record::{CommandRecord, id_in_job, id_in_key};
 use crate::commands::subscribers::{is_device, subscribers};
 use crate::job_record::JobRecord;
@@ -54,10 +57,12 @@ impl TableRecord for JobListeners {
 pub(super) async fn report(node: Arc<Node>) {
     let reports = node.table::<JobListeners>(Scope::cluster());
     let id = node.id.0.to_string();
+    let mut windows = JobWindows::default();
     loop {
         runtime::sleep(REPORT_INTERVAL).await;
+        let last = reports.get(&id).unwrap_or_default();
         // The runner cannot read the devices either, and checks each of them before it sends.
-        let Ok(listeners) = own_listeners(&node).await else {
+        let Ok(listeners) = own_listeners(&node, &mut windows, &last).await else {
             continue;
         };
         if listeners == *reports.get(&id).unwrap_or_default() {
@@ -73,35 +78,110 @@ pub(super) async fn report(node: Arc<Node>) {
     }
 }
 
-async fn own_listeners(node: &Node) -> Result<JobListeners, QueryFailure> {
-    let mut listeners = JobListeners::default();
+async fn own_listeners(
+    node: &Node,
+    windows: &mut JobWindows,
+    last: &JobListeners,
+) -> Result<JobListeners, QueryFailure> {
     let mut jobs = JobRecord::running(node);
     jobs.retain(|job| job.wait_for_connection);
+    windows.keep(&jobs);
+    if jobs.is_empty() {
+        return Ok(JobListeners::default());
+    }
+    let names = listening_names(node).await;
+    let mut due: BTreeMap<JobOwner, Vec<(String, String)>> = BTreeMap::new();
     for job in &jobs {
-        for devices in due::waiting(node, job).chunks(ANSWER_DEVICES_MAX) {
-            let states = DeviceStates::read(node, &job.scope(), devices).await?;
-            let (mut keys, mut clients) = (Vec::new(), Vec::new());
-            for device in devices {
-                let region = due::region(node, job, device, &states);
-                if let Some(client) = region.and_then(|it| own_listener(node, job, device, &it)) {
-                    keys.push(device.clone());
-                    clients.push(client);
-                }
-                tokio::task::coop::consume_budget().await;
-            }
-            let conditions = JobConditions::read(node, job, &keys, &states).await;
-            for (device, client) in keys.iter().zip(clients) {
-                if conditions.check(device, Some(client.connected_ms)).is_ok() {
-                    let key = key_of::<CommandRecord>(&id_in_job(&job.id, device));
-                    listeners.0.insert(key, client.client_id);
-                }
-                if listeners.0.len() == REPORTED_MAX {
-                    return Ok(listeners);
-                }
-            }
+        let of_owner = due.entry(job.tenant.clone()).or_default();
+        if of_owner.len() >= REPORTED_MAX {
+            continue;
+        }
+        // A device stays in the report until the runner has come to it.
+        let prefix = key_of::<CommandRecord>(&id_in_job(&job.id, ""));
+        let reported =
+            BTreeSet::from_iter(last.0.keys().filter_map(|key| key.strip_prefix(&prefix)));
+        let (mut devices, _) = due::waiting(node, job, 0, |key| reported.contains(key));
+        let may_listen =
+            |key: &str| names.contains(&hash_of(device_name(key))) && !reported.contains(key);
+        let (further, next) = due::waiting(node, job, windows.start(job), may_listen);
+        windows.move_to(job, next);
+        devices.extend(further);
+        of_owner.extend(due_listeners(node, job, &devices).await?);
+    }
+    Ok(JobListeners(
+        in_turns(due, &None)
+            .into_iter()
+            .take(REPORTED_MAX)
+            .collect(),
+    ))
+}
+
+/// The hashes of all names that [`is_device`] could accept for a client of this node. No shard is
+/// asked for a device with another name.
+async fn listening_names(node: &Node) -> HashSet<u64> {
+    let mut names = HashSet::new();
+    for session in node.cluster.clients.registry.all() {
+        tokio::task::coop::consume_budget().await;
+        if !session.is_online() || session.filters.lock().is_empty() {
+            continue;
+        }
+        let (client_id, user): (&str, Option<&str>) =
+            (&session.client_id, session.owner.get().map(|user| &**user));
+        let own = match user.and_then(|user| node.broker.auth.cluster().tenant_of_user(user)) {
+            Some(tenant) => [
+                Some(tenant.short_id(client_id)),
+                user.map(|user| tenant.short_user(user)),
+            ]
+            .map(|name| name.map(hash_of)),
+            None => [Some(hash_of(client_id)), user.map(hash_of)],
+        };
+        names.extend(own.into_iter().flatten());
+        let filters = session.filters.lock();
+        names.extend(
+            filters
+                .iter()
+                .filter_map(|filter| filter.levels().nth(2))
+                .map(hash_of),
+        );
+    }
+    names
+}
+
+fn hash_of(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The entries of the report for those of `devices` that listen here, and meet the conditions.
+async fn due_listeners(
+    node: &Node,
+    job: &JobRecord,
+    devices: &[String],
+) -> Result<Vec<(String, String)>, QueryFailure> {
+    let states = DeviceStates::read_available(node, &job.scope(), devices).await?;
+    let (mut keys, mut clients) = (Vec::new(), Vec::new());
+    for device in devices {
+        let region = due::region(node, job, device, &states);
+        if let Some(client) = region.and_then(|it| own_listener(node, job, device, &it))
+            && !due::is_cut_off(node, device, &states)
+        {
+            keys.push(device.clone());
+            clients.push(client);
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    let conditions = JobConditions::read(node, job, &keys, &states).await;
+    let mut entries = Vec::new();
+    for (device, client) in keys.iter().zip(clients) {
+        if conditions.check(device, Some(client.connected_ms)).is_ok() {
+            entries.push((
+                key_of::<CommandRecord>(&id_in_job(&job.id, device)),
+                client.client_id,
+            ));
         }
     }
-    Ok(listeners)
+    Ok(entries)
 }
 
 /// A client that is a device of a job, and would get its command now.

@@ -18,6 +18,7 @@ mod room;
 pub mod roster;
 mod round;
 mod runner;
+mod shares;
 mod target;
 mod turn;
 mod waits;

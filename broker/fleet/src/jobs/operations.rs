@@ -1,14 +1,17 @@
 //! Adds, lists and cancels the jobs of a scope.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
+use meridian_base::runtime;
 use meridian_cluster::table::TableError;
 use meridian_core::shards::CommandRefusal;
 use meridian_node::catch_up::{NoMetaLeader, catch_up};
 use meridian_node::node::Node;
+use meridian_queries::questions::QueryFailure;
 
 use super::first_devices::{self, JobDevicesError};
 use super::request::{NewJob, NewJobError};
@@ -17,6 +20,11 @@ use super::roster;
 use super::round::lagging_shards;
 use crate::commands::IdSuffix;
 use crate::job_record::JobRecord;
+
+/// How long a new job waits for the meta group, and for a slow shard.
+const META_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a job was not found, added or cancelled.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +47,6 @@ pub enum JobError {
         "this node lacks the newest positions of shard {shard}, so no job was added: try again"
     )]
     Lagging { shard: String },
-    /// The same for a tenant, because the name of the shard may be that of another's region.
-    #[error("the cluster cannot complete the request now: repeat it later")]
-    LaggingForTenant,
     #[error(
         "it is unknown whether job {id} was added ({source}): look for it before you repeat it"
     )]
@@ -60,7 +65,6 @@ impl OperationError for JobError {
             Self::Table(error) => error.kind(),
             Self::NoLeader(_)
             | Self::Lagging { .. }
-            | Self::LaggingForTenant
             | Self::MayBeAdded { .. }
             | Self::MayStillRun { .. } => OperationErrorKind::Unavailable,
         }
@@ -102,13 +106,18 @@ async fn plan(
 ) -> Result<PlannedJob, JobError> {
     let now_ms = node.broker.dispatch.clocks.message_ms();
     let job = new.record(scope, node.broker.auth.cluster(), now_ms, suffix)?;
-    catch_up(node).await?;
-    if let Some(shard) = lagging_shards(node).await.first() {
-        let shard = shard.name.to_string();
-        return Err(match scope.tenant() {
-            Some(_) => JobError::LaggingForTenant,
-            None => JobError::Lagging { shard },
-        });
+    runtime::retry_until(runtime::now() + META_TIMEOUT, RETRY_DELAY, || {
+        catch_up(node)
+    })
+    .await?;
+    for lagging in lagging_shards(node, |shard| job.concerns(node, shard), CATCH_UP_TIMEOUT).await {
+        let shard = lagging.name.clone();
+        if !lagging.is_down() {
+            return Err(JobError::Lagging { shard });
+        }
+        if job.needs_at_start(node, lagging) {
+            return Err(JobDevicesError::Query(QueryFailure::Missing { shard }).into());
+        }
     }
     let devices = match &new.devices {
         Some(names) => first_devices::listed(node, &job, names).await?,

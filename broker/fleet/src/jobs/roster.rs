@@ -21,7 +21,7 @@ pub(super) const ID_BYTES_MAX: usize = 512;
 /// Some devices of a job. Its id is `JOB/NUMBER`.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct RosterPart(Vec<String>);
+pub(super) struct RosterPart(pub(super) Vec<String>);
 
 impl TableRecord for RosterPart {
     const PREFIX: &'static str = facts::JOB_DEVICES;

@@ -9,7 +9,7 @@ use meridian_cluster::duty::{Duty, Lead};
 use meridian_node::node::Node;
 use meridian_queries::located::moving_region;
 
-use super::round::{JobRound, ROUND_INTERVAL, lagging_shards};
+use super::round::{CATCH_UP_TIMEOUT, JobRound, ROUND_INTERVAL, RoundMemory, lagging_shards};
 use super::turn::{JobTurn, JobTurnError};
 use super::{leftovers, roster};
 use crate::job_record::JobRecord;
@@ -17,6 +17,7 @@ use crate::job_record::JobRecord;
 pub(super) struct JobRunner {
     node: Arc<Node>,
     kept: Option<KeptTurn>,
+    memory: RoundMemory,
 }
 
 /// The turn of the last round, if that round has recorded the outcome of all its publications.
@@ -31,7 +32,11 @@ struct KeptTurn {
 
 impl JobRunner {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        JobRunner { node, kept: None }
+        JobRunner {
+            node,
+            kept: None,
+            memory: RoundMemory::default(),
+        }
     }
 }
 
@@ -56,13 +61,14 @@ impl Duty for JobRunner {
         let node = &*self.node;
         // Taken out first, so that a round that fails or is dropped leaves no turn behind.
         let kept = self.kept.take().filter(|kept| kept.term == lead.term());
+        let kept = kept.filter(|_| !self.memory.can_settle_more(node));
         let turn = match kept {
             Some(KeptTurn { number, .. }) => JobTurn { node, lead, number },
             None => JobTurn::take(node, lead).await?,
         };
         let deletions = node.records(Scope::cluster(), |all| leftovers::deletions(all, wall_ms()));
         lead.change_all(deletions).await?;
-        let mut round = JobRound::new(turn);
+        let mut round = JobRound::new(turn, &mut self.memory);
         if kept.is_none() {
             round.settle_earlier_turns().await;
         }
@@ -70,12 +76,14 @@ impl Duty for JobRunner {
         // This node would miss the ids of a moving region, and the newest ones of a lagging shard.
         let releases_all = jobs.is_empty()
             && moving_region(node).is_none()
-            && lagging_shards(node).await.is_empty();
+            && lagging_shards(node, |_| true, CATCH_UP_TIMEOUT)
+                .await
+                .is_empty();
         round.run(&jobs).await?;
         self.kept = Some(KeptTurn {
             number: turn.number,
             term: lead.term(),
-            has_released_all: releases_all,
+            has_released_all: releases_all && self.memory.unsettled.is_empty(),
         });
         Ok(())
     }

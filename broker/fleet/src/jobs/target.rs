@@ -88,7 +88,7 @@ impl<'a> TargetSearch<'a> {
             if found.len() >= count {
                 break;
             }
-            let states = DeviceStates::read(self.node, &self.scope, keys).await?;
+            let states = DeviceStates::read_available(self.node, &self.scope, keys).await?;
             let is_found = |key: &&String| is_ready(key, &states) && self.has(key, &states);
             found.extend(keys.iter().filter(is_found).cloned());
         }

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use meridian_auth::Scope;
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_base::clock::wall_ms;
 use meridian_cluster::duty::{Lead, LeadError};
 use meridian_cluster::table::{Records, delete_entry, key_of, put_entry};
@@ -18,6 +18,7 @@ use meridian_core::command_receipts::JOB_ID_MARK;
 use meridian_core::router::{RoutedMessage, topic};
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_node::node::Node;
+use meridian_queries::gaps;
 use meridian_queries::job_ids;
 use meridian_queries::located::moving_region;
 use meridian_queries::questions::QueryFailure;
@@ -73,6 +74,12 @@ fn unconfirmed(records: Records<'_>, record_id: &str) -> Option<Arc<CommandRecor
     command.filter(|command| command.sending)
 }
 
+/// The commands of all other shards wait for the outcome.
+async fn propose_unless_down(shard: &Shard, command: Body) -> Result<Reply, CommandRefusal> {
+    let reply = shard.unless_down(shard.propose(command)).await;
+    reply.unwrap_or(Err(CommandRefusal::Unknown))
+}
+
 impl<'a> JobTurn<'a> {
     /// Takes a new turn. This node then has the records of all earlier turns.
     pub(super) async fn take(node: &'a Node, lead: &'a Lead) -> Result<Self, LeadError> {
@@ -122,7 +129,7 @@ impl<'a> JobTurn<'a> {
             shard: META_GROUP.to_owned(),
             term: self.number,
         });
-        let reply = shard.propose(Body::Publish(publish)).await;
+        let reply = propose_unless_down(shard, Body::Publish(publish)).await;
         let shard = shard.name.to_string();
         match reply {
             Ok(Reply::Done | Reply::Duplicate) => Ok(()),
@@ -159,7 +166,9 @@ impl<'a> JobTurn<'a> {
         })?;
         let shard = shards.get(shards.map().of_topic(&topic));
         self.announce(shard).await?;
-        if job_ids::is_held(self.node, id).await? || command.delivered_ts.is_some() {
+        let region = VisibleRegions::only([command.region.clone()]);
+        let is_held = gaps::refuse(&region, job_ids::is_held(self.node, id)).await?;
+        if is_held || command.delivered_ts.is_some() {
             return self.confirm(record_id).await;
         }
         let plan = |records: Records<'_>| {
@@ -187,7 +196,10 @@ impl<'a> JobTurn<'a> {
         self.announce(shard).await?;
         let mut releases = Vec::new();
         for id in ids {
-            releases.push(shard.propose(Body::Release(log::Release { once: Some(id) })));
+            releases.push(propose_unless_down(
+                shard,
+                Body::Release(log::Release { once: Some(id) }),
+            ));
         }
         let released = futures::future::try_join_all(releases).await;
         released.map(drop).map_err(|source| JobTurnError::Refused {

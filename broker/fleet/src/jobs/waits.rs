@@ -46,6 +46,7 @@ pub(super) async fn reasons(
     }
     let conditions = JobConditions::read(node, job, keys, states).await;
     let reason = |key: &String| match connected.get(key).copied() {
+        _ if due::is_cut_off(node, key, states) => JobWait::Cluster,
         _ if region(key).is_none() => JobWait::Region,
         None if job.wait_for_connection => JobWait::Connection,
         since_ms => (conditions.check(key, since_ms).err()).unwrap_or(JobWait::Turn),

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use meridian_auth::Scope;
+use meridian_auth::{Scope, VisibleRegions};
 use meridian_base::clock::wall_ms;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_geo_engine::DeviceView;
 use meridian_node::node::Node;
 use meridian_queries::device_states;
+use meridian_queries::gaps;
 
 use super::ending::{self, ArrivalSearches};
 use super::error::ArrivalError;
@@ -61,7 +62,10 @@ pub async fn open(
     // An arrival ends the link also in a region that the link does not show.
     let device = device_states::view(node, Scope::cluster(), &link.device_key).await;
     let device = device.map_err(ArrivalError::Device)?;
-    let arrived_ms = ending::arrival_ms(node, searches, &link, device.as_ref()).await?;
+    let present = device.iter().map(|device| device.region.clone());
+    let visited = VisibleRegions::only(present.chain([link.region.clone()]));
+    let arrival = ending::arrival_ms(node, searches, &link, device.as_ref());
+    let arrived_ms = gaps::refuse(&visited, arrival).await?;
     Ok(OpenedLink {
         label: link.label.clone(),
         until_ms: link.until_ms,

@@ -14,6 +14,7 @@ use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
 use meridian_queries::fences::VisibleFences;
 use meridian_queries::fences::new_fence::NewFence;
+use meridian_queries::gaps;
 use meridian_queries::history::{
     self, EventOrder, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange, figures, stored,
 };
@@ -40,6 +41,15 @@ const PAGE_ALERTS_MAX: usize = 10_000;
 
 /// The report about the vehicles, trips, alerts and fences that `scope` covers.
 pub(super) async fn calculate(
+    node: &Arc<Node>,
+    scope: &Scope,
+    query: ReportQuery<'_>,
+) -> Result<FleetReport, ReportError> {
+    // Without a shard, its sums would be wrong.
+    gaps::refuse(scope.regions(), read_report(node, scope, query)).await
+}
+
+async fn read_report(
     node: &Arc<Node>,
     scope: &Scope,
     query: ReportQuery<'_>,

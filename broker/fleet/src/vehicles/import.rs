@@ -136,7 +136,7 @@ async fn known_fleet(
 ) -> Result<KnownFleet, QueryFailure> {
     let mut reporting = HashSet::new();
     for keys in keys.chunks(ANSWER_DEVICES_MAX) {
-        let states = DeviceStates::read(node, scope, keys).await?;
+        let states = DeviceStates::read_for_rights(node, scope, keys).await?;
         reporting.extend(
             keys.iter()
                 .filter(|key| states.view(key).is_some())

@@ -28,7 +28,7 @@ impl SeenVehicles {
         keep_open_cases(node, regions, &mut keys);
         let mut reported = HashMap::new();
         for keys in keys.chunks(ANSWER_DEVICES_MAX) {
-            let states = DeviceStates::read(node, scope, keys).await?;
+            let states = DeviceStates::read_for_rights(node, scope, keys).await?;
             for key in keys.iter().filter(|key| !states.is_hidden(key)) {
                 reported.insert(key.clone(), states.view(key).map(|device| device.region));
             }

@@ -145,7 +145,7 @@ async fn reported_regions(
         keys.retain(|key| {
             is_correction || known.get(key).is_some() || !known.earlier(key).is_empty()
         });
-        let states = DeviceStates::read(node, scope, &keys).await?;
+        let states = DeviceStates::read_for_rights(node, scope, &keys).await?;
         for key in &keys {
             regions.extend(states.view(key).map(|view| (key.clone(), view.region)));
         }

@@ -37,7 +37,7 @@ pub(super) fn take_mail(
                 scope.send_elsewhere();
             }
             Mail::Published(id) => parts.publications.committed(scope.session, id),
-            Mail::Unavailable(id) => scope.refuse_for_now(id),
+            Mail::Unavailable(_) => scope.disconnect_for_resend(),
             Mail::Rerouted { id, shard } => parts.publications.unreleased.rerouted(id, shard),
             Mail::Released(id) => scope.session.released(id),
             Mail::ReceiptsCommitted(ids) => {

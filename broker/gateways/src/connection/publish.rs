@@ -492,11 +492,12 @@ impl Publishing<'_> {
                 tracing::debug!(%client, %topic, "Publication refused: not authorized");
                 ReasonCode::NotAuthorized
             }
+            PublicationRefusal::OverQuota if self.scope.broker.memory.is_short() => {
+                tracer.refused_by(Limit::Memory);
+                return self.refuse_for_lack_of_room(publication);
+            }
             PublicationRefusal::OverQuota => {
-                tracer.refused_by(match self.scope.broker.memory.is_short() {
-                    true => Limit::Memory,
-                    false => Limit::Retained,
-                });
+                tracer.refused_by(Limit::Retained);
                 tracing::debug!(
                     %client,
                     %topic,
@@ -508,23 +509,24 @@ impl Publishing<'_> {
                 tracing::debug!(%client, %topic, "Publication refused: the tenant has reached its limit of devices");
                 ReasonCode::QuotaExceeded
             }
-            PublicationRefusal::DiskFull => {
-                if let Some(id) = id {
-                    self.scope.refuse_for_now(*id);
-                }
-                return;
-            }
-            PublicationRefusal::DiskFullForResent => {
-                if self.scope.broker.references.lacks_disk() {
-                    self.scope.send_elsewhere();
-                } else {
-                    self.scope.disconnect_unavailable();
-                }
-                return;
-            }
+            PublicationRefusal::DiskFull => return self.refuse_for_lack_of_room(publication),
+            PublicationRefusal::DiskFullForResent => return self.scope.disconnect_for_resend(),
         };
         if let Some(id) = id {
             self.scope.session.published(*id, Err(reason));
+        }
+    }
+
+    /// Refuses a publication while the disk or the memory is full. A device must keep its position.
+    /// Other clients stay connected if no node has room, so that they still receive.
+    fn refuse_for_lack_of_room(&mut self, publication: &Publication) {
+        let (Some(id), broker) = (publication.id, self.scope.broker) else {
+            return;
+        };
+        if broker.references.lacks_disk() || broker.tracking.reads(&publication.message.topic) {
+            self.scope.disconnect_for_resend();
+        } else {
+            self.scope.session.unavailable(id);
         }
     }
 }

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use meridian_base::counters::Counters;
 use meridian_core::broker::Broker;
-use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Delivery, Dropped, Session};
 
@@ -38,13 +37,13 @@ impl<'a> SessionScope<'a> {
         self.session.disconnect(ReasonCode::ServerUnavailable, None);
     }
 
-    /// Refuses a publication that may be accepted later. Many clients do not read the reason in
-    /// PUBACK, so they get none if another node can take the publication when it is sent again.
-    pub(super) fn refuse_for_now(&mut self, id: PacketId) {
+    /// Refuses a publication that may be accepted later. A client deletes its copy at any PUBACK,
+    /// whatever the reason code [MQTT-4.4.0-2], so it gets none.
+    pub(super) fn disconnect_for_resend(&mut self) {
         if self.broker.references.lacks_disk() {
             self.send_elsewhere();
         } else {
-            self.session.unavailable(id);
+            self.disconnect_unavailable();
         }
     }
 

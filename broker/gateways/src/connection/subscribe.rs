@@ -336,8 +336,9 @@ async fn catch_up(
     if !broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
         Box::pin(published.catch_up(broker, reached)).await;
     }
-    let has_cursor = |shard: &ShardIndex| broker.shards.get(*shard).has_event_cursor();
-    reached.iter().all(has_cursor)
+    // A shard that is down has no new events. At its return, such subscribers are disconnected.
+    let mut shards = reached.iter().map(|shard| broker.shards.get(*shard));
+    shards.all(|shard| shard.has_event_cursor() || shard.is_down())
 }
 
 /// Only the topics below `geo/` have messages in protobuf.

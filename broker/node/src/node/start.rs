@@ -181,6 +181,7 @@ impl Node {
             });
         }
         node.run_beside(inboxes, verify_every, &stopped);
+        node.spawn(Arc::clone(&cluster.readiness).watch_outages());
         cluster.allow_replica_tasks();
         node.wait_for_right_to_serve(asked, startup).await?;
         node.wait_until_served(startup).await?;
@@ -241,8 +242,8 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until every group has a leader, and the shards that this node leads have their
-    /// settings.
+    /// Waits until every group has a leader or is down, and the shards that this node leads have
+    /// their settings.
     async fn wait_until_served(&self, startup: &Startup) -> Result<(), StartError> {
         let (begun, cluster) = (runtime::now(), &self.cluster);
         loop {

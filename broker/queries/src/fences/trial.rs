@@ -47,7 +47,7 @@ pub async fn compare(
     let indexes = runtime::blocking(index).await;
     let selection = DeviceSelection::all(scope);
     let (mut listed, mut affected) = (Vec::new(), 0usize);
-    for shard in node.shards.iter() {
+    for shard in selection.shards(node).await? {
         let mut next = Some(String::new());
         while let Some(after) = next {
             let part = selection.part(node, shard, after);

@@ -9,10 +9,12 @@ use std::io;
 use std::sync::Arc;
 
 use meridian_base::clock::wall_ms;
+use meridian_core::router::ShardIndex;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use super::{EventPage, HistoryQueryError, TimeRange};
+use crate::gaps::readable_shards;
 use crate::history::event_log::ShardEventLog;
 
 /// Events that one answer reads. An answer that reaches this limit has a cursor, and may have few
@@ -42,7 +44,7 @@ pub(crate) async fn all<T: Send + 'static>(
     since_ms: i64,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<Option<Vec<T>>, HistoryQueryError> {
-    let node = Arc::clone(node);
+    let (node, shards) = (Arc::clone(node), readable_logs(node)?);
     let range = TimeRange {
         since_ms,
         until_ms: i64::MAX,
@@ -50,7 +52,7 @@ pub(crate) async fn all<T: Send + 'static>(
     let read = move || -> io::Result<Option<Vec<T>>> {
         let (mut found, mut from) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
-            let page = read_page(&node, range, from, usize::MAX, &pick)?;
+            let page = read_page(&node, &shards, range, from, usize::MAX, &pick)?;
             found.extend(page.results);
             let Some(cursor) = page.cursor else {
                 return Ok(Some(found));
@@ -65,6 +67,38 @@ pub(crate) async fn all<T: Send + 'static>(
     from_disk(read).await
 }
 
+/// The shards whose logs a page reads, for another thread.
+pub(crate) fn readable_logs(node: &Node) -> Result<Vec<ShardIndex>, HistoryQueryError> {
+    Ok(readable_shards(node)?
+        .iter()
+        .map(|shard| shard.index)
+        .collect())
+}
+
+/// The number of offsets in a cursor.
+pub(crate) fn cursor_places(node: &Node) -> usize {
+    node.shards
+        .iter()
+        .last()
+        .map_or(0, |last| last.index.at() + 1)
+}
+
+/// The offsets of a cursor as text. A shard that was not `read` keeps its offset from `before`.
+pub(crate) fn cursor_text(
+    node: &Node,
+    before: Option<Vec<u64>>,
+    read: impl Iterator<Item = (ShardIndex, Offset)>,
+) -> String {
+    let mut offsets = before.unwrap_or_default();
+    offsets.resize(cursor_places(node), 0);
+    for (shard, offset) in read {
+        if let Some(place) = offsets.get_mut(shard.at()) {
+            *place = offset.0;
+        }
+    }
+    Vec::from_iter(offsets.iter().map(u64::to_string)).join(".")
+}
+
 /// The offset in the log of a shard from which events can have the time `since_ms` or a later one.
 pub(crate) fn first_since(log: ShardEventLog<'_>, since_ms: i64) -> io::Result<Offset> {
     // A fix can be later than the clock by this margin, and no more; and a log's time may lag
@@ -77,13 +111,14 @@ pub(crate) fn first_since(log: ShardEventLog<'_>, since_ms: i64) -> io::Result<O
 
 pub(crate) fn read_page<T>(
     node: &Node,
+    shards: &[ShardIndex],
     range: TimeRange,
     from: Option<Vec<u64>>,
     limit: usize,
     pick: &Pick<T>,
 ) -> io::Result<EventPage<T>> {
     let mut readers = Vec::new();
-    for shard in node.shards.iter() {
+    for shard in shards.iter().map(|index| node.shards.get(*index)) {
         let log = ShardEventLog { node, shard };
         let next = match &from {
             Some(offsets) => Offset(offsets.get(shard.index.at()).copied().unwrap_or(0)),
@@ -110,14 +145,10 @@ pub(crate) fn read_page<T>(
     };
     found.sort_by_key(|(ts_ms, _)| *ts_ms);
     let data = found.into_iter().map(|(_, value)| value).collect();
-    let places = readers
-        .last()
-        .map_or(0, |last| last.log.shard.index.at() + 1);
-    let mut offsets = vec!["0".to_owned(); places];
-    for reader in &readers {
-        offsets[reader.log.shard.index.at()] = reader.next.0.to_string();
-    }
-    let next = offsets.join(".");
+    let read = readers
+        .iter()
+        .map(|reader| (reader.log.shard.index, reader.next));
+    let next = cursor_text(node, from, read);
     let mut page = EventPage::new(data, more.then(|| next.clone()));
     page.next = Some(next);
     Ok(page)

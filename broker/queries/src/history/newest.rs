@@ -6,12 +6,13 @@
 use std::io;
 use std::sync::Arc;
 
+use meridian_core::router::ShardIndex;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use super::{EventPage, TimeRange};
 use crate::history::event_log::ShardEventLog;
-use crate::history::events::{CHUNK, Pick, SCAN_MAX, first_since};
+use crate::history::events::{CHUNK, Pick, SCAN_MAX, cursor_text, first_since};
 
 /// Beginning of the cursors of this order.
 pub(crate) const CURSOR: &str = "newest.";
@@ -20,13 +21,14 @@ pub(crate) const CURSOR: &str = "newest.";
 /// previous page ended.
 pub(crate) fn read_page<T>(
     node: &Node,
+    shards: &[ShardIndex],
     range: TimeRange,
     below: Option<Vec<u64>>,
     limit: usize,
     pick: &Pick<T>,
 ) -> io::Result<EventPage<T>> {
     let mut readers = Vec::new();
-    for shard in node.shards.iter() {
+    for shard in shards.iter().map(|index| node.shards.get(*index)) {
         let log = ShardEventLog { node, shard };
         let end = match &below {
             // A shard that was added after the first page has only newer events.
@@ -54,20 +56,11 @@ pub(crate) fn read_page<T>(
     };
     found.sort_by_key(|(ts_ms, _)| std::cmp::Reverse(*ts_ms));
     let data = found.into_iter().map(|(_, value)| value).collect();
-    let cursor = more.then(|| cursor(&readers));
+    let read = readers
+        .iter()
+        .map(|reader| (reader.log.shard.index, reader.end));
+    let cursor = more.then(|| format!("{CURSOR}{}", cursor_text(node, below, read)));
     Ok(EventPage::new(data, cursor))
-}
-
-/// The offsets at which the page ended, in the order of the shard map.
-fn cursor(readers: &[ReverseEventReader<'_>]) -> String {
-    let places = readers
-        .last()
-        .map_or(0, |last| last.log.shard.index.at() + 1);
-    let mut offsets = vec!["0".to_owned(); places];
-    for reader in readers {
-        offsets[reader.log.shard.index.at()] = reader.end.0.to_string();
-    }
-    format!("{CURSOR}{}", offsets.join("."))
 }
 
 /// The events of one shard from `first` on and below `end`, a chunk in memory at a time.

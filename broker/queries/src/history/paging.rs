@@ -10,7 +10,7 @@ use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use super::event_log::ShardEventLog;
-use super::events::{from_disk, read_page};
+use super::events::{from_disk, read_page, readable_logs};
 use super::stored::{self, StoredCursor};
 use super::{EventOrder, EventPage, HistoryQueryError, HistoryRequest, newest};
 use crate::covered::shown_event;
@@ -58,11 +58,11 @@ pub async fn page<T: Send + 'static>(
             Some(offsets.ok_or(HistoryQueryError::WrongCursor)?)
         }
     };
-    let node = Arc::clone(node);
+    let (node, shards) = (Arc::clone(node), readable_logs(node)?);
     from_disk(move || {
         let mut page = match newest_first {
-            true => newest::read_page(&node, range, from, limit, &pick)?,
-            false => read_page(&node, range, from, limit, &pick)?,
+            true => newest::read_page(&node, &shards, range, from, limit, &pick)?,
+            false => read_page(&node, &shards, range, from, limit, &pick)?,
         };
         page.complete_since_ms = log_since(&node)?;
         Ok(page)
@@ -74,7 +74,7 @@ pub async fn page<T: Send + 'static>(
 /// deleted yet.
 fn log_since(node: &Node) -> io::Result<Option<i64>> {
     let mut latest_ms = None;
-    for shard in node.shards.iter() {
+    for shard in node.shards.iter().filter(|shard| !shard.is_missing()) {
         let first = shard.outline().first_offset();
         if first > Offset(0)
             && let Some((_, event)) = (ShardEventLog { node, shard }).events(first, 1)?.first()

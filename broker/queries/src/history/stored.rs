@@ -8,13 +8,15 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use meridian_auth::Scope;
+use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
 use meridian_shard::log;
 
 use super::{EventPage, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange};
 use crate::device_states::DeviceStates;
-use crate::history::events::Pick;
+use crate::gaps::readable_shards;
+use crate::history::events::{Pick, cursor_places};
 use crate::located;
 use crate::questions::{QueryFailure, end_of_events, read_all, wait_for_outlines};
 
@@ -36,10 +38,13 @@ pub(crate) struct StoredCursor {
 impl StoredCursor {
     /// The cursor of a first page.
     pub(crate) async fn first(node: &Node, is_reverse: bool) -> Result<Self, QueryFailure> {
-        let mut ends = Vec::new();
-        for (shard, end) in read_all(node, |shard| end_of_events(node, shard)).await? {
-            ends.resize(shard.index.at(), 0);
-            ends.push(end.0);
+        // A missing shard keeps the end 0, so that `meta.next` brings its events after its return.
+        let found = read_all(node, |shard| end_of_events(node, shard)).await?;
+        let mut ends = vec![0; cursor_places(node)];
+        for (shard, end) in found {
+            if let Some(place) = ends.get_mut(shard.index.at()) {
+                *place = end.0;
+            }
         }
         Ok(StoredCursor {
             is_reverse,
@@ -104,20 +109,23 @@ impl StoredCursor {
 /// Whether the history of each shard has all that its event log has. It lacks that for a moment
 /// after an upgrade from release 0.2.
 pub fn is_complete(node: &Node) -> bool {
-    node.shards.iter().all(|shard| {
-        let outline = shard.outline();
-        let history = outline.history();
-        shard.is_known()
-            && history.map_or(outline.next_offset().0 == 0, |history| {
-                history.import_next >= history.import_end
-            })
-    })
+    node.shards.iter().all(has_whole_history)
 }
 
-/// [`is_complete`], as soon as this node knows each shard.
+fn has_whole_history(shard: &Shard) -> bool {
+    let outline = shard.outline();
+    let history = outline.history();
+    shard.is_known()
+        && history.map_or(outline.next_offset().0 == 0, |history| {
+            history.import_next >= history.import_end
+        })
+}
+
+/// [`is_complete`] for the shards that this node knows, as soon as all others are down.
 pub async fn is_ready(node: &Node) -> Result<bool, QueryFailure> {
     wait_for_outlines(node).await?;
-    Ok(is_complete(node))
+    let mut known = node.shards.iter().filter(|shard| shard.is_known());
+    Ok(known.all(has_whole_history))
 }
 
 /// Refuses a request that only the history can answer, unless that [`is_ready`].
@@ -145,7 +153,16 @@ pub(crate) async fn read<T: Send + 'static>(
     read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
 ) -> Result<T, HistoryQueryError> {
     require_ready(node).await?;
-    let result = node.cluster.regions.replicas.history.read(read).await;
+    let readable = BTreeSet::from_iter(readable_shards(node)?.iter().map(|shard| shard.index));
+    let mut left_out = Vec::from_iter(node.shards.iter().map(|shard| shard.index));
+    left_out.retain(|shard| !readable.contains(shard));
+    let result = node
+        .cluster
+        .regions
+        .replicas
+        .history
+        .read_without(&left_out, read)
+        .await;
     result.map_err(HistoryQueryError::Rows)
 }
 

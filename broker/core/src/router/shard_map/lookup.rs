@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use meridian_geo_engine::key_prefix;
 use meridian_mqtt::topic::{PROTOBUF, TopicFilter, TopicName};
-use meridian_shard::{covers, hash_of};
+use meridian_shard::{DeviceKeys, covers, hash_of};
 
 use super::{MappedRegion, MoveStage, ShardIndex, ShardMap, index};
 
@@ -169,6 +170,34 @@ impl ShardMap {
         let region = levels.next().filter(|_| self.is_root(root));
         let device = levels.next().unwrap_or_default();
         region.is_some_and(|region| self.has_left(shard, region, device))
+    }
+
+    /// The region of `shard`; `None` for a default shard.
+    #[must_use]
+    pub fn region_of_shard(&self, shard: ShardIndex) -> Option<&str> {
+        let region = self.regions.iter().find(|region| region.shard == shard)?;
+        Some(&region.name)
+    }
+
+    /// Whether `shard` can have data of `region`, also from before the region got its own shard.
+    #[must_use]
+    pub fn may_have_region(&self, shard: ShardIndex, region: &str) -> bool {
+        (self.region_of_shard(shard)).is_none_or(|own| covers(own, region))
+    }
+
+    /// The same for a topic.
+    pub(crate) fn may_have_topic(&self, shard: ShardIndex, topic: &TopicName) -> bool {
+        let region = without_protobuf(topic.as_str()).split('/').nth(1);
+        self.may_have_region(shard, region.unwrap_or_default())
+    }
+
+    /// The same for the device with this key. No device leaves the regions of its tenant.
+    #[must_use]
+    pub fn may_have_device(&self, shard: ShardIndex, keys: DeviceKeys, key: &str) -> bool {
+        let prefix = key_prefix(key);
+        self.region_of_shard(shard).is_none_or(|own| {
+            keys.tenant(own) == prefix || prefix.is_some_and(|prefix| covers(own, prefix))
+        })
     }
 
     fn routed(&self, region: &str, device: &str) -> Option<&MappedRegion> {

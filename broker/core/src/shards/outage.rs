@@ -1,0 +1,73 @@
+//! The shard of a region that is *down*: it has had no majority for longer than an election takes.
+//!
+//! `readiness ─► **outage** ─► searches, questions, jobs`. Work for other regions does not wait for
+//! such a shard. A replica that is left still answers questions, but may lack the last entries.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_base::runtime;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+
+use super::progress::AskProgress;
+use super::{Respondent, Shard};
+
+/// Maximum wait for a node that may have a replica.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between two checks whether a shard is down.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Shard {
+    /// See the module. A default shard is never down: without it, the node is not ready.
+    #[must_use]
+    pub fn is_down(&self) -> bool {
+        self.remote.survivors().is_some()
+    }
+
+    /// Whether the shard is down, and no replica answers the questions of this node.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.is_down() && !self.has_replica() && self.remote.source().is_none()
+    }
+
+    /// Runs `work` until the shard is down. Returns `None` then.
+    pub async fn unless_down<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let down = async {
+            while !self.is_down() {
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = down => None,
+            done = work => Some(done),
+        }
+    }
+
+    /// Whether the leader proves to the replica of this node that it has a majority.
+    pub async fn has_proven_leader(&self) -> bool {
+        self.leader.catch_up(&self.leading).await
+    }
+
+    /// Records that the shard is down, and finds out which of `others` have a replica of it.
+    pub async fn note_outage(&self, others: &[NodeId]) {
+        let (query, any_age) = (v1::ReplicaProgressQuery {}, (Respondent::Replica, 0));
+        let mut asked = Vec::new();
+        for node in others {
+            asked.push(self.ask_within::<AskProgress>(*node, &query, any_age, ANSWER_TIMEOUT));
+        }
+        let (mut survivors, mut sources) = (Vec::new(), Vec::new());
+        for (node, answer) in others.iter().zip(join_all(asked).await) {
+            let Ok(progress) = answer else { continue };
+            survivors.push(*node);
+            // A replica without a leader never gets the entries that this node has shown.
+            if progress.applied_index >= self.acknowledged_index()
+                && progress.next_offset >= self.known_end().0
+            {
+                sources.push(*node);
+            }
+        }
+        self.remote.note_outage(survivors, sources);
+    }
+}
