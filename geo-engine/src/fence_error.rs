@@ -55,6 +55,11 @@ pub enum FenceFault {
     SelfCrossing { other: String },
     #[error("too many positions: {found}; the limit is {max}")]
     TooManyPositions { found: usize, max: usize },
+    #[error(
+        "too many values: they need more than {max_mib} MiB of memory, the limit of one fence; \
+         remove positions or properties"
+    )]
+    TooManyValues { max_mib: usize },
     #[error("an id must have 1 to {FENCE_ID_BYTES_MAX} bytes, and no NUL")]
     BadId,
     #[error("unsupported coordinate system {0}: export the file as WGS 84 (EPSG:4326)")]

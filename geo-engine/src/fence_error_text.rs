@@ -13,16 +13,17 @@ impl FenceError {
     #[must_use]
     pub fn in_words(&self, file: &Value) -> String {
         let errors = std::iter::once(self).chain(&self.more);
-        let texts: Vec<String> = errors.map(|error| error.describe(file)).collect();
+        let describe = |error: &FenceError| match split(&error.pointer).0 {
+            Some(index) => error.describe(&file["features"][index]),
+            None => error.describe(file),
+        };
+        let texts: Vec<String> = errors.map(describe).collect();
         texts.join("; ")
     }
 
-    fn describe(&self, file: &Value) -> String {
+    /// This error alone, which is in `feature`.
+    pub(crate) fn describe(&self, feature: &Value) -> String {
         let (index, place) = split(&self.pointer);
-        let feature = match index {
-            Some(index) => &file["features"][index],
-            None => file,
-        };
         let name = fence_name(feature, index);
         let location = place_text(place, feature);
         let found = feature.pointer(place).filter(|_| !place.is_empty());
@@ -69,7 +70,7 @@ fn split(pointer: &str) -> (Option<usize>, &str) {
 fn fence_name(feature: &Value, index: Option<usize>) -> Option<String> {
     let ids = [&feature["id"], &feature["properties"]["id"]];
     let id = ids.into_iter().find_map(|id| match id {
-        Value::String(id) if !id.is_empty() => Some(format!("fence {id:?}")),
+        Value::String(id) if !id.is_empty() => Some(format!("fence {:?}", format!("{id:.200}"))),
         Value::Number(id) => Some(format!("fence \"{id}\"")),
         _ => None,
     });

@@ -23,11 +23,8 @@ use crate::kml;
 ///
 /// The errors, with their places.
 pub fn read_fence_file(file: &[u8]) -> Result<Cow<'_, str>, FenceError> {
-    if file.starts_with(b"PK\x03\x04") {
-        return Err(FenceError::new("", FenceFault::Archive));
-    }
-    let mut text = decode(file)?;
-    if text.trim_start().starts_with('<') {
+    let mut text = decode_fence_file(file)?;
+    if kml::is_kml(&text) {
         text = Cow::Owned(kml::to_geojson(&text)?);
     }
     if has_text_for_number(&text) {
@@ -41,10 +38,30 @@ pub fn read_fence_file(file: &[u8]) -> Result<Cow<'_, str>, FenceError> {
         return Ok(text);
     }
     if let Ok(file) = JsonMembers::read(&text) {
-        check_coordinate_system(&file)?;
+        let system = serde_json::from_str(file.get("crs").unwrap_or("null"));
+        check_coordinate_system(&system.unwrap_or_default())?;
     }
     let changed = try_change_features(&text, join_areas)?;
     Ok(changed.map_or(text, Cow::Owned))
+}
+
+/// Makes the changes of [`read_fence_file`] and [`with_ids_from`] in the Feature at `place`.
+/// Returns whether there were any.
+///
+/// # Errors
+///
+/// The first error, with its place.
+pub fn convert_feature(
+    feature: &mut JsonMembers<'_>,
+    place: &str,
+    id_property: Option<&str>,
+) -> Result<bool, FenceError> {
+    let has_texts = feature.get("properties").is_some_and(has_text_for_number);
+    let is_changed = (has_texts && read_numbers(feature)) | join_areas(feature, place)?;
+    match id_property {
+        Some(property) => set_id(feature, place, property).map(|()| true),
+        None => Ok(is_changed),
+    }
 }
 
 /// Whether a member that a fence has as a number or a truth value may be a text: most files need no
@@ -108,19 +125,23 @@ fn number_in(text: &str) -> Option<String> {
 /// If a Feature has no such property, or its value is no string or number.
 pub fn with_ids_from(text: &str, property: &str) -> Result<String, FenceError> {
     let changed = try_change_features(text, |feature, place| {
-        let properties = feature.get("properties");
-        let properties = properties.and_then(|text| JsonMembers::read(text).ok());
-        let id = properties.and_then(|properties| as_id(properties.get(property)?));
-        let id = id.ok_or_else(|| {
-            FenceError::new(
-                format!("{place}/properties/{property}"),
-                FenceFault::Missing("each fence needs its id there, a string or a number"),
-            )
-        })?;
-        feature.set("id", id);
-        Ok(true)
+        set_id(feature, place, property).map(|()| true)
     })?;
     Ok(changed.unwrap_or_else(|| text.to_owned()))
+}
+
+fn set_id(feature: &mut JsonMembers<'_>, place: &str, property: &str) -> Result<(), FenceError> {
+    let properties = feature.get("properties");
+    let properties = properties.and_then(|text| JsonMembers::read(text).ok());
+    let id = properties.and_then(|properties| as_id(properties.get(property)?));
+    let id = id.ok_or_else(|| {
+        FenceError::new(
+            format!("{place}/properties/{property}"),
+            FenceFault::Missing("each fence needs its id there, a string or a number"),
+        )
+    })?;
+    feature.set("id", id);
+    Ok(())
 }
 
 /// The text of a property as that of an id; `None` if it is no string or number. A long integer
@@ -193,7 +214,14 @@ fn try_change_features(
 }
 
 /// Decodes UTF-8 or UTF-16.
-fn decode(file: &[u8]) -> Result<Cow<'_, str>, FenceError> {
+///
+/// # Errors
+///
+/// The file is an archive, or has another encoding.
+pub fn decode_fence_file(file: &[u8]) -> Result<Cow<'_, str>, FenceError> {
+    if file.starts_with(b"PK\x03\x04") {
+        return Err(FenceError::new("", FenceFault::Archive));
+    }
     if let Some(text) = from_utf16(file) {
         return Ok(Cow::Owned(text));
     }
@@ -203,9 +231,11 @@ fn decode(file: &[u8]) -> Result<Cow<'_, str>, FenceError> {
 }
 
 /// GeoJSON from before RFC 7946 may name another coordinate system than WGS 84.
-fn check_coordinate_system(file: &JsonMembers<'_>) -> Result<(), FenceError> {
-    let system = file.get("crs").unwrap_or("null");
-    let system: Value = serde_json::from_str(system).unwrap_or_default();
+///
+/// # Errors
+///
+/// `system`, the member `crs` of a file, names another one.
+pub fn check_coordinate_system(system: &Value) -> Result<(), FenceError> {
     let Some(name) = system["properties"]["name"].as_str() else {
         return Ok(());
     };
@@ -229,7 +259,9 @@ struct Geometry<'a> {
 
 /// Makes one MultiPolygon of a GeometryCollection. Returns whether the Feature was changed.
 fn join_areas(feature: &mut JsonMembers<'_>, place: &str) -> Result<bool, FenceError> {
-    let geometry = feature.get("geometry");
+    let geometry = feature
+        .get("geometry")
+        .filter(|text| text.contains("\"GeometryCollection\""));
     let joined = geometry.map(|geometry| joined(geometry, &format!("{place}/geometry")));
     let Some(joined) = joined.transpose()?.flatten() else {
         return Ok(false);

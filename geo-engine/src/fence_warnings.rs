@@ -9,6 +9,8 @@ use crate::fence_properties::{FenceProperty, PROPERTIES};
 const SCHEDULE: [&str; 3] = ["time_zone", "hours", "utc_offsets"];
 /// Warnings of one answer.
 const WARNINGS_MAX: usize = 20;
+/// A longer name is no misspelt one. The comparison needs over a hundred times its size.
+const COMPARED_BYTES_MAX: usize = 64;
 const TWO_READINGS: &str = "the area crosses the meridian of 180° and is not cut there, so it has \
                             two readings: cut it at 180° to be sure";
 
@@ -32,7 +34,7 @@ pub fn fence_warnings<'a>(
         let warnings = own.chain(misspelt).chain(unused(&feature));
         let warnings = warnings.chain(two_readings);
         let warnings = warnings.map(|warning| format!("fence \"{id}\": {warning}"));
-        warnings.collect::<Vec<_>>()
+        warnings.take(WARNINGS_MAX).collect::<Vec<_>>()
     };
     let all = features.into_iter().flat_map(of_feature);
     all.take(WARNINGS_MAX).collect()
@@ -100,19 +102,23 @@ fn unused(feature: &Value) -> Vec<String> {
     let keys = properties["schedule"].as_object().into_iter().flatten();
     let keys = keys.filter(|(key, _)| !SCHEDULE.contains(&key.as_str()));
     let keys = keys.map(|(key, _)| {
-        format!("unknown property schedule.{key}; a schedule has time_zone and hours")
+        format!("unknown property schedule.{key:.200}; a schedule has time_zone and hours")
     });
     let has_limit = !properties["speed_limit_mps"].is_null();
     let has_time_only = !properties["speed_limit_after_s"].is_null() && !has_limit;
     let time_only = has_time_only
         .then(|| "speed_limit_after_s has no effect without speed_limit_mps".to_owned());
     let sizes = sizes.chain(time_only);
-    misplaced.chain(sizes).chain(keys).collect()
+    misplaced
+        .chain(sizes)
+        .chain(keys)
+        .take(WARNINGS_MAX)
+        .collect()
 }
 
 /// The known property that differs from `name` by one letter or by its unit.
 fn similar(name: &str) -> Option<(&'static str, &'static str)> {
-    if PROPERTIES.iter().any(|known| known.name == name) {
+    if name.len() > COMPARED_BYTES_MAX || PROPERTIES.iter().any(|known| known.name == name) {
         return None;
     }
     let plain = |name: &str| name.to_lowercase().replace(['-', ' ', '_'], "");

@@ -26,8 +26,12 @@ pub fn with_offsets(text: Cow<'_, str>, now: Timestamp) -> Cow<'_, str> {
     changed.map_or(text, Cow::Owned)
 }
 
-/// Returns whether the Feature has a schedule.
-fn add_offsets(feature: &mut JsonMembers<'_>, now: Timestamp) -> bool {
+/// [`with_offsets`] for one Feature. Returns whether the Feature has a schedule.
+pub fn add_offsets(feature: &mut JsonMembers<'_>, now: Timestamp) -> bool {
+    let has_zone = |properties: &str| properties.contains("\"time_zone\"");
+    if !feature.get("properties").is_some_and(has_zone) {
+        return false;
+    }
     feature.change("properties", |properties| {
         let mut properties = JsonMembers::read(properties).ok()?;
         let has_schedule = properties.change("schedule", |text| with_own_offsets(text, now));

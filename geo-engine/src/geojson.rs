@@ -4,8 +4,6 @@
 //! the outer ring. The caller keeps the text of a Feature, which has the unknown properties and the
 //! geometry as drawn.
 
-use std::collections::BTreeMap;
-
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -15,6 +13,7 @@ use crate::coordinate::Coordinate;
 use crate::corridor::Stretch;
 use crate::fence::{Fence, FencePart};
 use crate::fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault, Result, collect_all};
+use crate::fence_list::read_features;
 use crate::fence_properties::{Given, read_properties};
 use crate::group_members::GroupMembers;
 use crate::polygon::Polygon;
@@ -126,19 +125,9 @@ pub fn split_collection(text: &str) -> Result<Vec<(String, String)>> {
             FenceFault::Expected("\"FeatureCollection\""),
         ));
     }
-    let mut places = BTreeMap::new();
-    let features = collection.features.iter().enumerate();
-    collect_all(features.map(|(index, feature)| {
-        let place = format!("/features/{index}");
-        let inside =
-            |error: FenceError| FenceError::new(format!("{place}{}", error.pointer), error.fault);
-        let fence = Fence::from_geojson(feature.get(), 0).map_err(inside)?;
-        let id = fence.id().to_owned();
-        match places.insert(id.clone(), place.clone()) {
-            Some(other) => Err(FenceError::new(place, FenceFault::SameId { id, other })),
-            None => Ok((id, feature.get().to_owned())),
-        }
-    }))
+    let texts = collection.features.iter().map(|one| Ok(one.get().into()));
+    let features = read_features(texts, |_, _| Ok(false));
+    collect_all(features.map(|feature| feature.map_err(|wrong| *wrong.error)))
 }
 
 fn id(feature: &Map<String, Value>, properties: &Map<String, Value>) -> Result<String> {

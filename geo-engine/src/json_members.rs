@@ -19,6 +19,12 @@ impl<'a> JsonMembers<'a> {
     ///
     /// The text is no JSON object.
     pub fn read(text: &'a str) -> serde_json::Result<Self> {
+        // The error of the parser would repeat a whole string, in up to six times its size.
+        if text.trim_start().starts_with('"') {
+            return Err(serde::de::Error::custom(
+                "expected an object, found a string",
+            ));
+        }
         let members: BTreeMap<String, &'a RawValue> = serde_json::from_str(text)?;
         let members = members.into_iter();
         let members = members.map(|(name, value)| (name, Cow::Borrowed(value.get())));

@@ -3,10 +3,10 @@
 //! `KML ─► **GeoJSON text** ─► fence file ─► fences`. Each Placemark becomes a Feature. Its id is
 //! the attribute `id`, or else its name: My Maps writes no ids.
 
-use roxmltree::{Document, Node};
 use serde_json::{Map, Value, json};
 
 use crate::fence_error::{FenceError, FenceFault, collect_all};
+use crate::kml_placemarks::{KmlElement, Placemarks};
 
 /// Limit of geometries in geometries.
 const DEPTH_MAX: usize = 16;
@@ -17,46 +17,50 @@ const DEPTH_MAX: usize = 16;
 ///
 /// The text is not XML, or a geometry cannot be read.
 pub(crate) fn to_geojson(text: &str) -> Result<String, FenceError> {
-    let document = Document::parse(text)
-        .map_err(|error| FenceError::new("", FenceFault::NotKml(error.to_string())))?;
-    let all = |name| document.descendants().filter(move |node| is(*node, name));
-    // Other XML has none either. As an empty list of fences, it could replace all fences by none.
-    if all("Placemark").next().is_none() {
-        let fault = match all("NetworkLink").next() {
-            Some(_) => FenceFault::OnlyLink,
-            None => FenceFault::NoPlacemark,
-        };
-        return Err(FenceError::new("", fault));
-    }
-    let features = all("Placemark")
-        .enumerate()
-        .map(|(at, placemark)| feature(placemark, &format!("/features/{at}")));
-    Ok(json!({ "type": "FeatureCollection", "features": collect_all(features)? }).to_string())
+    let features = collect_all(kml_features(text))?.join(",");
+    Ok(format!(
+        r#"{{"features":[{features}],"type":"FeatureCollection"}}"#
+    ))
 }
 
-/// Compares the local name only: old files have other namespaces, or none.
-fn is(node: Node<'_, '_>, name: &str) -> bool {
-    node.is_element() && node.tag_name().name() == name
+/// Whether the text of a file of fences is XML instead of JSON.
+#[must_use]
+pub fn is_kml(text: &str) -> bool {
+    text.trim_start().starts_with('<')
 }
 
-fn child<'a, 'input>(node: Node<'a, 'input>, name: &str) -> Option<Node<'a, 'input>> {
-    node.children().find(|child| is(*child, name))
+/// The Placemarks of a document as the texts of Features. A mistake in the XML is the last item.
+pub fn kml_features(text: &str) -> impl Iterator<Item = Result<String, FenceError>> {
+    let mut placemarks = Some(Placemarks::new(text));
+    (0_usize..).map_while(move |at| {
+        let place = format!("/features/{at}");
+        let placemark = placemarks.as_mut()?.read(&place).transpose()?;
+        if placemark.is_err() {
+            placemarks = None;
+        }
+        Some(placemark.and_then(|placemark| Ok(feature(&placemark, &place)?.to_string())))
+    })
 }
 
-fn text_of(node: Node<'_, '_>, name: &str) -> Option<String> {
+fn child<'a>(node: &'a KmlElement, name: &str) -> Option<&'a KmlElement> {
+    node.children.iter().find(|child| child.tag == name)
+}
+
+fn text_of(node: &KmlElement, name: &str) -> Option<String> {
     own_text(child(node, name)?)
 }
 
-fn own_text(node: Node<'_, '_>) -> Option<String> {
-    let text = node.text()?.trim();
+fn own_text(node: &KmlElement) -> Option<String> {
+    let text = node.text.trim();
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-fn feature(placemark: Node<'_, '_>, place: &str) -> Result<Value, FenceError> {
+fn feature(placemark: &KmlElement, place: &str) -> Result<Value, FenceError> {
     let name = text_of(placemark, "name");
-    let id = placemark.attribute("id").map(str::to_owned);
+    let id = placemark.label.clone();
     let geometry = placemark
-        .children()
+        .children
+        .iter()
         .find_map(|child| geometry(child, place, 0).transpose())
         .transpose()?;
     let mut properties = properties(placemark);
@@ -71,18 +75,23 @@ fn feature(placemark: Node<'_, '_>, place: &str) -> Result<Value, FenceError> {
     }))
 }
 
+fn descendants(node: &KmlElement) -> Vec<&KmlElement> {
+    let below = node.children.iter().flat_map(descendants);
+    std::iter::once(node).chain(below).collect()
+}
+
 /// The extra columns: `Data` of My Maps, and `SimpleData` of QGIS and Google Earth. Their values
 /// are texts, also where a fence needs a number, a list or an object.
-fn properties(placemark: Node<'_, '_>) -> Map<String, Value> {
+fn properties(placemark: &KmlElement) -> Map<String, Value> {
     let columns = child(placemark, "ExtendedData").into_iter();
-    let columns = columns.flat_map(|columns| columns.descendants());
-    let property = |node: Node<'_, '_>| {
-        let value = match node.tag_name().name() {
+    let columns = columns.flat_map(descendants);
+    let property = |node: &KmlElement| {
+        let value = match &*node.tag {
             "Data" => text_of(node, "value")?,
             "SimpleData" => own_text(node)?,
             _ => return None,
         };
-        let column = node.attribute("name")?;
+        let column = node.label.as_deref()?;
         let typed: Option<Value> = serde_json::from_str(&value).ok();
         // The name of a fence is a text, also if it is 12.
         let is_typed = |typed: &Value| column != "name" && !typed.is_string() && !typed.is_null();
@@ -93,29 +102,31 @@ fn properties(placemark: Node<'_, '_>) -> Map<String, Value> {
 }
 
 /// `None` for an element that is not a geometry.
-fn geometry(node: Node<'_, '_>, place: &str, depth: usize) -> Result<Option<Value>, FenceError> {
+fn geometry(node: &KmlElement, place: &str, depth: usize) -> Result<Option<Value>, FenceError> {
     if depth > DEPTH_MAX {
         return Err(unreadable(place, "fewer levels of MultiGeometry"));
     }
-    let ring = |boundary: Node<'_, '_>| match child(boundary, "LinearRing") {
+    let ring = |boundary: &KmlElement| match child(boundary, "LinearRing") {
         Some(ring) => positions(ring, place),
         None => Err(unreadable(place, "a LinearRing")),
     };
-    Ok(Some(match node.tag_name().name() {
+    Ok(Some(match &*node.tag {
         "Point" => {
             let position = positions(node, place)?.into_iter().next();
             json!({ "type": "Point", "coordinates": position })
         }
         "LineString" => json!({ "type": "LineString", "coordinates": positions(node, place)? }),
         "Polygon" => {
-            let boundary = |name| node.children().filter(move |child| is(*child, name));
+            let boundary =
+                |name: &'static str| node.children.iter().filter(move |child| child.tag == name);
             let boundaries = boundary("outerBoundaryIs").chain(boundary("innerBoundaryIs"));
             let rings: Result<Vec<Vec<Value>>, FenceError> = boundaries.map(ring).collect();
             json!({ "type": "Polygon", "coordinates": rings? })
         }
         "MultiGeometry" => {
             let members = node
-                .children()
+                .children
+                .iter()
                 .filter_map(|child| geometry(child, place, depth + 1).transpose());
             let members: Result<Vec<Value>, FenceError> = members.collect();
             json!({ "type": "GeometryCollection", "geometries": members? })
@@ -125,7 +136,7 @@ fn geometry(node: Node<'_, '_>, place: &str, depth: usize) -> Result<Option<Valu
 }
 
 /// `longitude,latitude[,altitude]`, separated by white space.
-fn positions(node: Node<'_, '_>, place: &str) -> Result<Vec<Value>, FenceError> {
+fn positions(node: &KmlElement, place: &str) -> Result<Vec<Value>, FenceError> {
     let text = text_of(node, "coordinates").unwrap_or_default();
     let position = |tuple: &str| {
         let mut numbers = tuple.split(',').map(|number| number.trim().parse::<f64>());

@@ -28,6 +28,7 @@ mod fence_error;
 mod fence_error_text;
 mod fence_file;
 mod fence_index;
+mod fence_list;
 mod fence_properties;
 mod fence_warnings;
 mod fence_zones;
@@ -37,7 +38,9 @@ mod glob;
 mod group_members;
 mod halt;
 mod json_members;
+mod json_parts;
 mod kml;
+mod kml_placemarks;
 mod motor;
 mod movement;
 mod overspeed;
@@ -76,16 +79,22 @@ pub use engine::{
 };
 pub use fence::Fence;
 pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};
-pub use fence_file::{change_features, read_fence_file, with_ids_from};
+pub use fence_file::{
+    change_features, check_coordinate_system, convert_feature, decode_fence_file, read_fence_file,
+    with_ids_from,
+};
 pub use fence_index::{Containing, FENCES_PER_PLACE_MAX, FenceIndex};
+pub use fence_list::{WrongFeature, check_feature_size, read_features};
 pub use fence_properties::extended_properties;
 pub use fence_warnings::fence_warnings;
-pub use fence_zones::with_offsets;
+pub use fence_zones::{add_offsets, with_offsets};
 pub use fix::Fix;
 pub use geojson::{FENCE_VERTICES_MAX, split_collection};
 pub use glob::matches as glob_matches;
 pub use group_members::{GROUP_MEMBERS, GroupMembers};
 pub use json_members::JsonMembers;
+pub use json_parts::{json_entries, json_items, json_tree_bytes};
+pub use kml::{is_kml, kml_features};
 pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRules};
 pub use polygon::Polygon;
 pub use position_cache::{Area, AreaPage, Located, PositionCache};
