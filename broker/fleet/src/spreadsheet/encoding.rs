@@ -21,6 +21,8 @@ const OFFERED: [&Encoding; 7] = [
 ];
 /// Length of the word in a question.
 const WORD_BYTES_MAX: usize = 40;
+/// A longer word is judged in parts.
+const JUDGED_BYTES_MAX: usize = 1024;
 
 /// A word of the file in one encoding.
 #[derive(Debug, Serialize)]
@@ -49,7 +51,7 @@ pub(super) fn listed(readings: &[WordReading]) -> String {
 
 /// The text of a file. Each of its lines ends with a line feed alone.
 pub(super) struct DecodedText<'a> {
-    pub(super) text: String,
+    pub(super) text: Cow<'a, str>,
     pub(super) encoding: &'static Encoding,
     /// The first line with bytes that the encoding does not have.
     pub(super) wrong_line: Option<usize>,
@@ -66,13 +68,14 @@ pub(super) fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> 
         _ => str::from_utf8(bytes).is_ok().then_some(UTF_8),
     });
     let (text, encoding, has_errors) = certain.unwrap_or(WINDOWS_1252).decode(bytes);
-    let text = text.trim_start_matches('\u{feff}');
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let text = with_line_feeds(text);
     let line_of = |part: &str| 1 + text.lines().take_while(|line| !line.contains(part)).count();
     let is_border = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric();
     let unclear = match certain {
         Some(_) => None,
-        None => (bytes.split(is_border)).find(|word| !word.is_ascii() && !is_western(word)),
+        None => (bytes.split(is_border))
+            .flat_map(|word| word.chunks(JUDGED_BYTES_MAX))
+            .find(|word| !word.is_ascii() && !is_western(word)),
     };
     DecodedText {
         wrong_line: has_errors.then(|| line_of("\u{fffd}")),
@@ -80,6 +83,24 @@ pub(super) fn decode<'a>(bytes: &'a [u8], chosen: Option<&'static Encoding>) -> 
         encoding,
         text,
     }
+}
+
+/// Removes further byte order marks, and ends each line with a line feed, without another copy.
+fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
+    let marks = text.len() - text.trim_start_matches('\u{feff}').len();
+    if marks == 0 && !text.contains('\r') {
+        return text;
+    }
+    let (mut bytes, mut previous) = (text.into_owned().into_bytes(), 0);
+    bytes.drain(..marks);
+    bytes.retain_mut(|byte| {
+        let ends_pair = std::mem::replace(&mut previous, *byte) == b'\r' && *byte == b'\n';
+        if *byte == b'\r' {
+            *byte = b'\n';
+        }
+        !ends_pair
+    });
+    Cow::Owned(String::from_utf8(bytes).expect("only whole characters were changed"))
 }
 
 fn as_western(word: &[u8]) -> Cow<'_, str> {

@@ -6,7 +6,7 @@ use jiff::SignedDuration;
 use jiff::civil::Date;
 
 use super::mistake::FileFault;
-use super::package::{XmlStep, attribute, walk};
+use super::package::{WorkbookPart, XmlStep, attribute, walk};
 
 /// Spreadsheets keep 15 digits of a number.
 const EXACT_MAX: f64 = 1e15;
@@ -23,7 +23,7 @@ pub(super) enum NumberFormat {
 
 impl NumberFormat {
     /// The format of each style in the part with the styles.
-    pub(super) fn of_styles(xml: &str) -> Result<Vec<Self>, FileFault> {
+    pub(super) fn of_styles(xml: &WorkbookPart<'_>) -> Result<Vec<Self>, FileFault> {
         // ECMA-376, part 1, §18.8.30 lists the formats that a file need not describe.
         let mut by_id = HashMap::from([14_u16, 15, 16, 17, 22].map(|id| (id, Self::Day)));
         let (mut formats, mut is_of_cells) = (Vec::new(), false);

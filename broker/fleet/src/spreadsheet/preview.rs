@@ -75,11 +75,11 @@ impl FilePreview {
 
     pub(super) fn show(&mut self, rows: &[SheetRow], secrets: &[&str]) {
         for row in rows.iter().take(SHOWN_ROWS_MAX) {
-            let shown = |(at, name): (usize, &&str)| match without_marks(row.cell(at)) {
+            let shown = |(cell, name): (&str, &&str)| match without_marks(cell) {
                 cell if secrets.contains(name) && !cell.is_empty() => "•••".to_owned(),
                 cell => shortened(cell),
             };
-            let cells = self.columns.iter().enumerate().map(shown).collect();
+            let cells = row.cells.padded().zip(&self.columns).map(shown).collect();
             self.rows.push(PreviewRow {
                 line: row.line,
                 cells,

@@ -11,6 +11,8 @@ use super::row::{COLUMNS_MAX, SheetRow};
 use super::xlsx::Workbook;
 use super::{csv_text, encoding};
 
+/// Repeated columns that an answer names. Each of these mistakes lists all columns.
+const RIVALS_MAX: usize = 20;
 /// Files that are read at a time. A small workbook can take much memory.
 static READ_TURNS: Semaphore = Semaphore::const_new(2);
 
@@ -70,7 +72,12 @@ impl Spreadsheet {
             let readings = encoding::readings(if kind.secrets.is_empty() { word } else { &[] });
             (self.preview).refuse(line, None, FileFault::UnclearEncoding { readings });
         }
-        self.rows = csv_text::rows(&decoded.text, kind, choices.header);
+        for row in csv_text::rows(&decoded.text, kind, choices.header) {
+            match row {
+                Ok(row) => self.rows.push(row),
+                Err((line, fault)) => return self.preview.refuse(line, None, fault),
+            }
+        }
     }
 
     /// Reads the chosen sheet, or the only one with a header, or the only one with rows.
@@ -156,9 +163,9 @@ impl Spreadsheet {
         let ColumnMeanings { names, rivals } = kind.meanings(header);
         // Without a known title, the first row may as well be data.
         let is_header = choices.header.is_some() || names.iter().any(|name| *name != IGNORED);
-        let title = |at: usize| shortened(header.cell(at).trim());
+        let titles = header.cells.padded().take(width);
         preview.header = line;
-        preview.titles = (0..width).map(title).collect();
+        preview.titles = titles.map(|title| shortened(title.trim())).collect();
         preview.columns = choices.columns.clone().unwrap_or(names);
         preview.columns.resize(width, IGNORED);
         let columns = preview.columns.join(",");
@@ -167,7 +174,8 @@ impl Spreadsheet {
         } else if !is_header || preview.place(needed).is_none() {
             preview.refuse(line.max(1), None, FileFault::NoHeader { needed });
         } else if choices.columns.is_none() {
-            for (taken, rival) in rivals {
+            let title = |at: usize| shortened(header.cell(at).trim());
+            for (taken, rival) in rivals.into_iter().take(RIVALS_MAX) {
                 let (known, columns) = (title(taken), columns.clone());
                 let fault = FileFault::RepeatedColumn { known, columns };
                 preview.refuse(line, Some((preview.columns[taken], &title(rival))), fault);

@@ -1,31 +1,64 @@
 //! A row of a file, and the marks that spreadsheets put around the text of a cell.
 
-use csv::StringRecord;
-
 /// The most columns of a sheet in Excel.
 pub(super) const COLUMNS_MAX: usize = 16_384;
 /// A spreadsheet takes a cell for a formula if it begins with one of these.
 const FORMULA_STARTS: [char; 4] = ['=', '+', '-', '@'];
+
+/// Ends each cell of a row. No text in UTF-8 has this byte.
+const CELL_END: u8 = 0xff;
+
+/// The texts of a row, in as much memory as they have in a CSV file.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(super) struct RowCells(Box<[u8]>);
+
+impl RowCells {
+    pub(super) fn of(record: &csv::ByteRecord) -> Self {
+        let mut bytes = Vec::with_capacity(record.as_slice().len() + record.len());
+        for cell in record {
+            bytes.extend_from_slice(cell);
+            bytes.push(CELL_END);
+        }
+        RowCells(bytes.into())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+        self.0.utf8_chunks().map(|cell| cell.valid())
+    }
+
+    /// The cells, followed by empty ones without end.
+    pub(super) fn padded(&self) -> impl Iterator<Item = &str> {
+        self.iter().chain(std::iter::repeat(""))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.iter().count()
+    }
+}
 
 /// A row of a CSV file or of a sheet.
 #[derive(Debug, Default, Clone)]
 pub struct SheetRow {
     /// The line on which the row begins, from 1.
     pub line: usize,
-    pub(super) cells: StringRecord,
+    pub(super) cells: RowCells,
     pub(super) has_open_quote: bool,
 }
 
 impl SheetRow {
     /// Empty behind the end of the row.
     pub fn cell(&self, at: usize) -> &str {
-        self.cells.get(at).unwrap_or_default()
+        self.cells.iter().nth(at).unwrap_or_default()
     }
 
     /// The number of cells up to the last one with a text.
     pub(super) fn width(&self) -> usize {
-        let last = (0..self.cells.len()).rfind(|at| !self.cell(*at).trim().is_empty());
-        last.map_or(0, |at| at + 1)
+        let filled = self
+            .cells
+            .iter()
+            .zip(1..)
+            .filter(|(cell, _)| !cell.trim().is_empty());
+        filled.last().map_or(0, |(_, number)| number)
     }
 }
 

@@ -7,8 +7,8 @@ use jiff::civil::{Date, date};
 
 use super::mistake::FileFault;
 use super::number_format::NumberFormat;
-use super::package::{WorkbookPackage, XmlStep, attribute, walk};
-use super::row::{COLUMNS_MAX, SheetRow};
+use super::package::{WorkbookPackage, XmlStep, attribute, check_length, walk};
+use super::row::{COLUMNS_MAX, RowCells, SheetRow};
 
 const SHEETS_MAX: usize = 256;
 /// The memory of a row and of a cell, without their texts.
@@ -47,7 +47,7 @@ struct OpenCell {
 }
 
 impl OpenCell {
-    fn add(&mut self, step: &XmlStep<'_>) {
+    fn add(&mut self, step: &XmlStep<'_>) -> Result<(), FileFault> {
         match step {
             XmlStep::Open(b"f", _) => self.has_formula = true,
             XmlStep::Open(b"rPh", _) => self.is_at_pronunciation = true,
@@ -56,6 +56,7 @@ impl OpenCell {
             }
             _ => {}
         }
+        check_length(self.text.len())
     }
 
     /// The number of its column, from 1; 0 without a place.
@@ -112,6 +113,8 @@ impl<'a> Workbook<'a> {
                     return Err(FileFault::unreadable(cause));
                 }
                 let (name, id, path) = (value("name")?, value("id")?, String::new());
+                // Excel allows 31 characters, and answers repeat the names.
+                let name = format!("{name:.256}");
                 self.sheets.push(SheetPart { name, id, path });
             }
             Ok(())
@@ -121,7 +124,7 @@ impl<'a> Workbook<'a> {
     fn read_shared_texts(&mut self, path: &str) -> Result<(), FileFault> {
         let mut cell = OpenCell::default();
         walk(&self.package.part(path)?, |step| {
-            cell.add(&step);
+            cell.add(&step)?;
             if let XmlStep::Close(b"si", _) = step {
                 self.package.spend(CELL_BYTES + cell.text.len())?;
                 self.shared.push_field(&take(&mut cell).text);
@@ -140,16 +143,14 @@ impl<'a> Workbook<'a> {
         sheet: usize,
         rows_max: usize,
     ) -> Result<Vec<SheetRow>, FileFault> {
-        let (mut rows, mut row, mut cell) = (Vec::new(), SheetRow::default(), OpenCell::default());
+        let (mut rows, mut cells, mut cell) =
+            (Vec::new(), StringRecord::new(), OpenCell::default());
         let mut line = 0_usize;
         walk(&self.package.part(&self.sheets[sheet].path)?, |step| {
             match step {
                 XmlStep::Open(b"row", element) => {
                     line = (attribute(element, "r")?.parse()).unwrap_or(line.saturating_add(1));
-                    row = SheetRow {
-                        line,
-                        ..SheetRow::default()
-                    };
+                    cells.clear();
                 }
                 XmlStep::Open(b"c", element) => {
                     cell = OpenCell {
@@ -159,12 +160,20 @@ impl<'a> Workbook<'a> {
                         ..OpenCell::default()
                     };
                 }
-                XmlStep::Close(b"c", _) => self.append(&take(&mut cell), &mut row.cells)?,
-                XmlStep::Close(b"row", _) if row.width() > 0 && rows.len() < rows_max => {
-                    self.package.spend(ROW_BYTES)?;
-                    rows.push(take(&mut row));
+                XmlStep::Close(b"c", _) => self.append(&take(&mut cell), &mut cells)?,
+                XmlStep::Close(b"row", _) if rows.len() < rows_max => {
+                    if !cells.as_slice().trim().is_empty() {
+                        self.package.spend(ROW_BYTES)?;
+                        let cells = RowCells::of(cells.as_byte_record());
+                        rows.push(SheetRow {
+                            line,
+                            cells,
+                            has_open_quote: false,
+                        });
+                    }
+                    cells.clear();
                 }
-                step => cell.add(&step),
+                step => cell.add(&step)?,
             }
             Ok(())
         })?;
@@ -199,6 +208,6 @@ impl<'a> Workbook<'a> {
         (self.package).spend((column - cells.len()) * CELL_BYTES + text.len())?;
         cells.extend(std::iter::repeat_n("", column - cells.len() - 1));
         cells.push_field(&text);
-        Ok(())
+        check_length(cells.as_slice().len())
     }
 }
