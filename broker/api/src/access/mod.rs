@@ -9,3 +9,4 @@ pub(crate) mod recording;
 pub(crate) mod redirect;
 pub(crate) mod sessions;
 pub(crate) mod sign_in;
+mod sign_outs;

@@ -11,7 +11,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use meridian_auth::Grant;
+use meridian_auth::{Grant, Scope};
 use meridian_base::random::random;
 use meridian_cluster::Member;
 use meridian_core::shards::CommandRefusal;
@@ -21,14 +21,14 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use super::sign_outs::{self, SignOutLimit};
+
 /// How long a session lasts at most.
 pub(crate) const SESSION_S: u64 = 12 * 3600;
 /// How long a key signs new sessions.
 const KEY_SIGNS_S: u64 = 12 * 3600;
 /// Numbers of one key in a fact: the time of its creation, and the key.
 const KEY_NUMBERS: usize = 5;
-/// Sessions that were ended on one node and have not expired yet.
-const ENDED_MAX: usize = 4096;
 /// Distinguishes these tokens from JSON Web Tokens and from the API token.
 const PREFIX: &str = "meridian-session.";
 
@@ -73,8 +73,8 @@ pub(crate) enum Holder {
 pub(crate) enum SessionError {
     #[error("the cluster could not save it ({0}): try again")]
     Refused(#[from] CommandRefusal),
-    #[error("too many sessions were ended on this node in the last hours: ask another node")]
-    TooMany,
+    #[error(transparent)]
+    TooMany(#[from] SignOutLimit),
 }
 
 /// Begins and ends sessions on this node, one after the other: each changes a fact as a whole.
@@ -87,6 +87,7 @@ impl ApiSessions {
     pub(crate) async fn begin(
         &self,
         cluster: &Member,
+        scope: &Scope,
         (holder, token_key): (Holder, Option<String>),
         secret: &[u8],
         expires_s: u64,
@@ -94,7 +95,7 @@ impl ApiSessions {
         let key = self.signing_key(cluster).await?;
         let session = SessionClaims {
             node: cluster.id,
-            id: u64::from_be_bytes(random()),
+            id: sign_outs::new_id(scope),
             expires_s,
             holder,
             token_key,
@@ -128,9 +129,7 @@ impl ApiSessions {
                 .copied()
                 .collect()
         };
-        if ended.len() >= 2 * ENDED_MAX {
-            return Err(SessionError::TooMany);
-        }
+        sign_outs::check_room(&ended, session.id)?;
         ended.extend([session.id, session.expires_s]);
         Ok(cluster
             .meta

@@ -116,9 +116,13 @@ pub(super) async fn new_session(
     } = user;
     let caller = caller.confined(api)?;
     let expires_s = (now_s() + SESSION_S).min(expires_s.unwrap_or(u64::MAX));
-    let begun = api
-        .sessions
-        .begin(&api.node.cluster, (holder, token_key), &secret, expires_s);
+    let begun = api.sessions.begin(
+        &api.node.cluster,
+        caller.scope(),
+        (holder, token_key),
+        &secret,
+        expires_s,
+    );
     let token = begun.await.map_err(unavailable)?;
     Ok(Json(NewSession {
         user: describe(&caller),
