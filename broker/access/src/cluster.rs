@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use super::client_ids;
+use super::client_limits::RuleLoad;
 use super::file::{AccessRule, CheckedRule, RuleEffect, RuleText};
 use super::index::NameIndex;
 use super::tenants::NamedClient;
@@ -83,10 +84,10 @@ impl ClusterRule {
         self.checked.tenant()
     }
 
-    /// Whether it allows or forbids topics, instead of binding client ids.
+    /// Its share in the limits of a client; `None` if it binds client ids.
     #[must_use]
-    pub fn is_about_topics(&self) -> bool {
-        matches!(self.checked, CheckedRule::Topics(_))
+    pub fn load(&self) -> Option<RuleLoad> {
+        RuleLoad::of(&self.checked)
     }
 }
 

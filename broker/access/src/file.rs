@@ -22,6 +22,7 @@
 //! expression (CVE-2026-44838).
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_mqtt::topic::TopicFilter;
 use meridian_settings::toml_mistake;
@@ -32,11 +33,15 @@ use super::client_ids::Binding;
 use super::index::starts;
 use super::names::{NamePattern, client_patterns, user_patterns};
 use super::placeholder::{PlaceholderSegment, parts};
-use super::rights::{GEO, GrantedFilter};
+use super::rights::{GEO, GrantedLists};
 use super::tenants::NamedClient;
 
 /// Maximum size of an access file, bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// So many bytes of a filter that each client copies count like one more placeholder.
+const PLACEHOLDER_BYTES: usize = 128;
+
+static NEXT_SERIAL: AtomicU64 = AtomicU64::new(0);
 
 /// Reason why an access file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +76,8 @@ pub struct AccessRules {
 pub(super) struct AccessRule {
     /// Its place in the list of the file.
     pub(super) at: usize,
+    /// No other rule of this process has this number.
+    pub(super) serial: u64,
     pub(super) denies: bool,
     /// `None` for a rule of the provider.
     tenant: Option<Box<str>>,
@@ -159,6 +166,7 @@ impl CheckedRule {
         }
         Ok(CheckedRule::Topics(AccessRule {
             at,
+            serial: NEXT_SERIAL.fetch_add(1, Ordering::Relaxed),
             denies: rule.effect == RuleEffect::Deny,
             tenant,
             users,
@@ -322,21 +330,27 @@ impl AccessRule {
         publishes: bool,
     ) -> Vec<Option<TopicFilter>> {
         let templates = match publishes {
-            _ if !self.concerns(client) => return Vec::new(),
+            _ if self.audience(client).is_none() => return Vec::new(),
             true => &self.publish,
             false => &self.subscribe,
         };
         templates.iter().map(|one| one.fill(client.short)).collect()
     }
 
-    /// Adds the filters that the rule gives `client`.
-    pub(super) fn grant(&self, client: NamedClient<'_>, granted: &mut GrantedFilter) {
-        if !self.concerns(client) {
-            return;
-        }
-        let GrantedFilter { publish, subscribe } = granted;
+    pub(super) fn templates(&self) -> impl Iterator<Item = &FilterTemplate> {
+        self.publish.iter().chain(&self.subscribe)
+    }
+
+    /// Adds the `wanted` filters for a client that the rule concerns.
+    pub(super) fn grant(
+        &self,
+        client: NamedClient<'_>,
+        wanted: fn(&FilterTemplate) -> bool,
+        granted: &mut GrantedLists,
+    ) {
+        let GrantedLists { publish, subscribe } = granted;
         for (templates, grants) in [(&self.publish, publish), (&self.subscribe, subscribe)] {
-            for template in templates {
+            for template in templates.iter().filter(|template| wanted(template)) {
                 match (template.fill(client.short), self.denies) {
                     (Some(filter), true) => grants.deny.push(filter),
                     (Some(filter), false) => grants.allow.push(filter),
@@ -349,24 +363,39 @@ impl AccessRule {
         }
     }
 
-    fn concerns(&self, client: NamedClient<'_>) -> bool {
+    /// The patterns that name `client`; `None` if the rule does not concern it.
+    pub(super) fn audience(&self, client: NamedClient<'_>) -> Option<MatchedPatterns<'_>> {
         let fits = |pattern: &NamePattern, name: &str| {
             // In an allowing rule, a pattern with `*` does not match a name that could stand for
             // several names in a topic filter.
             (self.denies || !pattern.is_wild() || is_plain(name))
                 && pattern.matches(name, client.short)
         };
-        let any = |patterns: &[NamePattern], name: &str| {
-            patterns.iter().any(|pattern| fits(pattern, name))
-        };
         let owner = self.tenant.as_deref();
-        let has_user = |users: &[NamePattern]| client.users(owner).any(|user| any(users, user));
-        let has_id = |ids: &[NamePattern]| client.ids().any(|id| any(ids, id));
-        client.follows(owner)
-            && self.users.as_deref().is_none_or(has_user)
-            && self.clients.as_deref().is_none_or(has_id)
+        if !client.follows(owner) {
+            return None;
+        }
+        let has_user = |one: &&NamePattern| client.users(owner).any(|user| fits(one, user));
+        let has_id = |one: &&NamePattern| client.ids().any(|id| fits(one, id));
+        // The least pattern has the shortest beginning, so most clients have it in common.
+        let user = match &self.users {
+            Some(users) => Some(users.iter().filter(has_user).min()?),
+            None => None,
+        };
+        let id = match &self.clients {
+            Some(ids) => Some(ids.iter().filter(has_id).min()?),
+            None => None,
+        };
+        Some((owner, user, id))
     }
 }
+
+/// The tenant of a rule, and its patterns for the user and the id of one client.
+type MatchedPatterns<'a> = (
+    Option<&'a str>,
+    Option<&'a NamePattern>,
+    Option<&'a NamePattern>,
+);
 
 /// Whether `value`, as a level of a topic filter or a part of one, matches only itself.
 fn is_plain(value: &str) -> bool {
@@ -412,6 +441,21 @@ impl FilterTemplate {
             filter.share().is_none() && (!is_geo || self.names_geo())
         };
         self.filter(client).filter(is_harmless)
+    }
+
+    /// Whether all clients get the same filter.
+    pub(super) fn is_fixed(&self) -> bool {
+        matches!(self.0[..], [PlaceholderSegment::Text(_)])
+    }
+
+    /// The size of the copy that each client has, in placeholders.
+    pub(super) fn copy_cost(&self) -> usize {
+        let cost = |part: &PlaceholderSegment| match part {
+            PlaceholderSegment::Text(_) if self.is_fixed() => 0,
+            PlaceholderSegment::Text(text) => text.len() / PLACEHOLDER_BYTES,
+            PlaceholderSegment::Of(_) => 1,
+        };
+        self.0.iter().map(cost).sum()
     }
 
     /// Whether the first level is `geo` without any placeholder.

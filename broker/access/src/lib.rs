@@ -10,28 +10,32 @@
 #![forbid(unsafe_code)]
 
 mod client_ids;
+mod client_limits;
 mod cluster;
 mod explain;
 mod file;
+mod filter_set;
 mod index;
 mod names;
 mod placeholder;
 mod responses;
 mod rights;
+mod sharing;
 mod tenants;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+pub use client_limits::{ClientLimitError, RuleLoad, check_client_limits};
 pub use cluster::{ClusterRule, ClusterRules, RuleChanges};
 pub use explain::RequestedTopic;
 pub use file::{AccessRules, AclError, OwnRules, RuleEffect, RuleText, read_rules};
 use meridian_mqtt::topic::TopicName;
 use parking_lot::RwLock;
 pub use responses::ResponseTopics;
-use rights::GrantedFilter;
 pub use rights::Rights;
+use sharing::SharedFilters;
 use tenants::NamedClient;
 pub use tenants::{TenantDirectory, TenantScope};
 
@@ -54,6 +58,7 @@ pub struct Access {
     /// `None` without a file.
     rules: RwLock<Option<Arc<AccessRules>>>,
     cluster: Arc<ClusterRules>,
+    shared: SharedFilters,
     /// Increases with each change.
     generation: AtomicU64,
     /// Rights of all clients if there is no file.
@@ -71,6 +76,7 @@ impl Access {
         Access {
             rules: RwLock::new(rules),
             cluster: Arc::default(),
+            shared: SharedFilters::default(),
             generation: AtomicU64::new(0),
             open: Arc::new(Rights::open(publish_geo)),
             response_topics: ResponseTopics::default(),
@@ -172,14 +178,10 @@ impl Access {
             };
             return (rights, generation);
         }
-        let mut granted = GrantedFilter::default();
-        let lists = rules.as_deref().into_iter().chain(own);
-        for rule in lists.flat_map(AccessRules::about_topics) {
-            rule.grant(client, &mut granted);
-        }
-        for (_, rule) in cluster.of(client) {
-            rule.grant(client, &mut granted);
-        }
+        let of_file = rules.iter().flat_map(|rules| rules.about_topics());
+        let of_cluster = cluster.of(client).into_iter().map(|(_, rule)| rule);
+        let own = own.map(AccessRules::about_topics).unwrap_or_default();
+        let granted = self.shared.grant(client, of_file.chain(of_cluster), own);
         (Arc::new(Rights::granted(granted, tenant)), generation)
     }
 

@@ -5,7 +5,7 @@ use super::placeholder::{ClientField, PlaceholderSegment, parts};
 
 /// Pattern of a name. `*` stands for any characters, and in a client id `%u` for the name of the
 /// client's proved user.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NamePattern {
     /// The texts between the `*`s: one more than there are `*`s.
     pieces: Vec<Vec<PlaceholderSegment>>,

@@ -3,7 +3,7 @@
 use super::RuleClient;
 
 /// Value that a placeholder stands for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ClientField {
     ClientId,
     Username,
@@ -30,7 +30,7 @@ impl ClientField {
 }
 
 /// Piece of a text with placeholders.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PlaceholderSegment {
     Text(String),
     Of(ClientField),

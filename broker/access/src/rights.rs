@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 
 use super::TenantScope;
+use super::filter_set::FilterSet;
 
 /// First level of the topics in which the broker publishes data about positions.
 pub(super) const GEO: &str = "geo";
@@ -13,8 +14,8 @@ pub(super) const GEO: &str = "geo";
 /// Rights of one client.
 #[derive(Debug)]
 pub struct Rights {
-    /// `None` if there are no rules.
-    granted: Option<GrantedFilter>,
+    /// `None` if there are no rules. Other clients may share each part but the first.
+    granted: Option<Box<[Arc<GrantedFilter>]>>,
     /// Whether clients may publish to `geo/` if there are no rules.
     publish_geo: bool,
     /// Its tenant, outside whose topics it has no rights.
@@ -22,33 +23,42 @@ pub struct Rights {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct GrantedFilter {
-    pub(super) publish: Grants,
-    pub(super) subscribe: Grants,
+pub(super) struct GrantedFilter<F = FilterSet> {
+    pub(super) publish: Grants<F>,
+    pub(super) subscribe: Grants<F>,
 }
+
+/// Filters while they are collected.
+pub(super) type GrantedLists = GrantedFilter<Vec<TopicFilter>>;
 
 /// Topic filters for publishing, or for receiving.
 #[derive(Debug, Default)]
-pub(super) struct Grants {
-    pub(super) allow: Vec<TopicFilter>,
-    pub(super) deny: Vec<TopicFilter>,
+pub(super) struct Grants<F> {
+    pub(super) allow: F,
+    pub(super) deny: F,
     /// A forbidding rule could not be filled in for this client, so everything is forbidden.
     pub(super) nothing: bool,
 }
 
-impl Grants {
-    fn permit(&self, topic: &TopicName) -> bool {
-        !self.nothing
-            && self.allow.iter().any(|filter| filter.matches(topic))
-            && !self.deny.iter().any(|filter| filter.matches(topic))
+impl GrantedLists {
+    pub(super) fn sorted(self) -> GrantedFilter {
+        let [publish, subscribe] = [self.publish, self.subscribe].map(|lists| Grants {
+            allow: FilterSet::new(lists.allow),
+            deny: FilterSet::new(lists.deny),
+            nothing: lists.nothing,
+        });
+        GrantedFilter { publish, subscribe }
     }
+}
 
-    /// Whether one filter allows all that `asked` can match, and none forbids any of it.
-    fn permit_all(&self, asked: &TopicFilter) -> bool {
-        !self.nothing
-            && self.allow.iter().any(|filter| filter.covers(asked))
-            && !self.deny.iter().any(|filter| filter.overlaps(asked))
-    }
+/// Whether one of the parts allows a topic, and none forbids it.
+fn permit<'a>(
+    mut parts: impl Iterator<Item = &'a Grants<FilterSet>> + Clone,
+    allow: impl Fn(&FilterSet) -> bool,
+    forbid: impl Fn(&FilterSet) -> bool,
+) -> bool {
+    parts.clone().any(|part| allow(&part.allow))
+        && !parts.any(|part| part.nothing || forbid(&part.deny))
 }
 
 impl Rights {
@@ -68,7 +78,10 @@ impl Rights {
         }
     }
 
-    pub(super) fn granted(granted: GrantedFilter, tenant: Option<Arc<dyn TenantScope>>) -> Self {
+    pub(super) fn granted(
+        granted: Box<[Arc<GrantedFilter>]>,
+        tenant: Option<Arc<dyn TenantScope>>,
+    ) -> Self {
         Rights {
             granted: Some(granted),
             publish_geo: false,
@@ -96,13 +109,11 @@ impl Rights {
             return self.publish_geo || !is_geo;
         };
         let names_geo = |filter: &TopicFilter| filter.levels().next() == Some(GEO);
-        granted.publish.permit(topic)
-            && (!is_geo
-                || granted
-                    .publish
-                    .allow
-                    .iter()
-                    .any(|filter| names_geo(filter) && filter.matches(topic)))
+        permit(
+            granted.iter().map(|part| &part.publish),
+            |allowed| allowed.matches(topic, |filter| !is_geo || names_geo(filter)),
+            |denied| denied.matches(topic, |_| true),
+        )
     }
 
     /// Whether the client may subscribe to all topics that `filter` matches. A topic below
@@ -113,7 +124,13 @@ impl Rights {
         let filter = plain.as_ref().unwrap_or(filter);
         let (tenant, granted) = (self.tenant.as_ref(), self.granted.as_ref());
         tenant.is_none_or(|tenant| tenant.has_filter(filter))
-            && granted.is_none_or(|granted| granted.subscribe.permit_all(filter))
+            && granted.is_none_or(|granted| {
+                permit(
+                    granted.iter().map(|part| &part.subscribe),
+                    |allowed| allowed.covers(filter),
+                    |denied| denied.overlaps(filter),
+                )
+            })
     }
 
     /// Whether the client may receive messages that were published to `topic`. An allowed
@@ -126,7 +143,10 @@ impl Rights {
         }
         let plain = topic.without_protobuf();
         let topic = plain.as_ref().unwrap_or(topic);
+        let matches = |filters: &FilterSet| filters.matches(topic, |_| true);
         self.is_inside_tenant(topic)
-            && granted.is_none_or(|granted| granted.subscribe.permit(topic))
+            && granted.is_none_or(|granted| {
+                permit(granted.iter().map(|part| &part.subscribe), matches, matches)
+            })
     }
 }

@@ -4,16 +4,17 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use super::*;
 
 fn rights(rules: &str, id: &str, user: Option<&str>) -> Rights {
-    let mut granted = GrantedFilter::default();
     let client = RuleClient {
         id,
         user,
         region: Some("us-east"),
         own: None,
     };
-    for rule in AccessRules::parse(rules).unwrap().about_topics() {
-        rule.grant(NamedClient::new(client, None), &mut granted);
-    }
+    let (rules, client) = (
+        AccessRules::parse(rules).unwrap(),
+        NamedClient::new(client, None),
+    );
+    let granted = SharedFilters::default().grant(client, rules.about_topics().iter(), &[]);
     Rights::granted(granted, None)
 }
 fn publishes(rights: &Rights, topic: &str) -> bool {

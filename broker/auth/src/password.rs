@@ -42,7 +42,7 @@ const PBKDF2_ROUNDS_MAX: u64 = 1_000_000;
 const UNKNOWN: &str = "the hash has no known format; create one with `meridian user add`";
 const DAMAGED: &str = "the hash is incomplete or damaged";
 
-/// The length that the password of a user with a role should have.
+/// The length that a new password of a user with a role must have.
 pub const ROLE_CHARS_MIN: usize = 8;
 
 /// Whether a password is too short for a user with a role.
@@ -51,12 +51,11 @@ pub fn is_short(password: &str) -> bool {
     password.chars().count() < ROLE_CHARS_MIN
 }
 
-/// The warning for a user with a role whose new password [`is_short`].
+/// The error for a user with a role whose new password [`is_short`].
 #[must_use]
-pub fn short_warning(user: &str) -> String {
+pub fn short_refusal(user: &str) -> String {
     format!(
-        "user {user} has a role, and a password that is easy to guess: set one with at least \
-         {ROLE_CHARS_MIN} characters"
+        "user {user} has a role, and needs a password with at least {ROLE_CHARS_MIN} characters"
     )
 }
 

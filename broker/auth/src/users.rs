@@ -175,6 +175,16 @@ impl Users {
         !self.grants.is_empty()
     }
 
+    /// The first user by name whose role is limited to regions.
+    #[must_use]
+    pub fn first_with_regions(&self) -> Option<&str> {
+        let limited = self
+            .grants
+            .iter()
+            .filter(|(_, grant)| grant.regions.names().is_some());
+        limited.map(|(name, _)| &**name).min()
+    }
+
     /// Role and regions of `name` in the HTTP API.
     pub(super) fn grant(&self, name: &str) -> Option<Grant> {
         self.grants.get(name).cloned()

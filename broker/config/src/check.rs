@@ -293,6 +293,7 @@ impl Findings<'_> {
             return;
         }
         self.credentials(auth);
+        self.regions_of_users(auth);
         if proves_users || by_certificate {
             self.publish_rates(&config.limits);
         }
@@ -349,6 +350,19 @@ impl Findings<'_> {
                 _ => continue,
             };
             self.warn(&format!("limits.user_{name}"), detail);
+        }
+    }
+
+    /// Checks that the regions of users can also hold over MQTT.
+    fn regions_of_users(&mut self, auth: &AuthConfig) {
+        let users = auth.users_file.as_ref().filter(|_| auth.acl_file.is_none());
+        if let Some(name) = users.and_then(|users| users.content.first_with_regions()) {
+            let detail = format!(
+                "gives regions to users such as {name}, but regions limit only the HTTP API: over \
+                 MQTT, these users have all topics unless the cluster has rules (`meridian acl \
+                 list`); write access rules (docs/guide/access-rules.md)"
+            );
+            self.warn("auth.users_file", detail);
         }
     }
 

@@ -23,6 +23,7 @@ use crate::access::client::ApiPeer;
 use crate::access::cors::{self, has_foreign_origin, opens_socket};
 use crate::access::permissions::{Callers, Permission, is_for_repair, permission};
 use crate::access::recording::Recording;
+use crate::http::body_budget::{self, BodyShare};
 use crate::http::missing_shards;
 
 /// Time limit of one request.
@@ -45,8 +46,7 @@ pub(crate) async fn authorise(
 ) -> Response {
     let client = request.extensions().get::<Arc<ApiPeer>>().cloned();
     let client = client.expect("the server adds the client to each request");
-    if !client.has_valid_certificate() {
-        let problem = HttpProblem::forbidden("the client certificate is no longer trusted");
+    if let Err(problem) = check_certificate(&client) {
         return problem.into_response();
     }
     let permission = permission(request.method(), path.as_str());
@@ -85,9 +85,11 @@ pub(crate) async fn authorise(
         problem.into_response()
     } else {
         let regions = caller.scope().regions().clone();
+        let share = BodyShare::new(caller.scope());
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(proof);
-        missing_shards::run(&regions, request, next).await
+        let handle = |request| async move { missing_shards::run(&regions, request, next).await };
+        body_budget::run(share, request, REQUEST_TIMEOUT, handle).await
     };
     if let Some(recording) = recording {
         let object = response.extensions().get().cloned();
@@ -121,6 +123,14 @@ pub(crate) async fn change<T>(
         recording.end(status, None).await;
     }
     changed
+}
+
+pub(crate) fn check_certificate(client: &ApiPeer) -> Result<(), HttpProblem> {
+    let distrusted = || HttpProblem::forbidden("the client certificate is no longer trusted");
+    client
+        .has_valid_certificate()
+        .then_some(())
+        .ok_or_else(distrusted)
 }
 
 fn credentials(request: &Request) -> Option<RequestCredentials> {
@@ -158,7 +168,7 @@ fn is_trial(path: &str, uri: &Uri) -> bool {
 
 /// The object of a change: the names in the path, and the parameters that say more about it.
 fn object(parameters: Option<&RawPathParams>, uri: &Uri) -> String {
-    const SHOWN: [&str; 3] = ["end_session", "region", "silent_for"];
+    const SHOWN: [&str; 4] = ["end_session", "erase_devices", "region", "silent_for"];
     let names = parameters.into_iter().flatten();
     let names: Vec<&str> = names.map(|(_, value)| value).collect();
     let mut object = names.join("/");

@@ -9,16 +9,17 @@ use meridian_access::ClusterRule;
 use meridian_auth::ClusterUser;
 use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_geo_engine::json_items;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::access::AccountAccess;
 use super::fields::{self, ID_BYTES_MAX};
-use super::plan::AccountPlan;
+use super::plan::{AccountPlan, PlannedRule};
 use super::rules::{AccessRuleBody, DenyOthers};
-use super::store;
 use super::users::{WantedUser, read_grant, read_hash, settle_tenant};
+use super::{limits, store};
 use crate::access::recording::AuditedObject;
 use crate::http::request::{self, Parameters};
 
@@ -33,6 +34,7 @@ const ID_DIGITS: usize = 24;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct AccountImport {
+    #[expect(dead_code, reason = "the items are read one by one")]
     users: Option<Vec<UserToImport>>,
     /// Each rule gets the id `RULE_SET.HASH`, so equal rules are one.
     rules: Option<Vec<AccessRuleBody>>,
@@ -87,7 +89,7 @@ pub(super) struct CheckedImport {
     tenant: Option<String>,
     users: BTreeMap<String, WantedUser>,
     keeps_existing: bool,
-    rules: BTreeMap<String, Arc<ClusterRule>>,
+    rules: BTreeMap<String, Arc<PlannedRule>>,
     /// The beginning of the ids whose rules are replaced.
     replaced: Option<String>,
 }
@@ -102,7 +104,9 @@ impl CheckedImport {
     }
 
     fn read(body: &[u8], access: &AccountAccess) -> Result<Self, HttpProblem> {
-        let given: AccountImport = request::object(body)?;
+        let (given, [users, rules]): (AccountImport, _) =
+            request::with_lists(body, ["users", "rules"], |_| true)?;
+        let (users_max, rules_max) = limits::importable(access);
         let set = given.rule_set.as_deref().unwrap_or(DEFAULT_SET);
         fields::check_id(set, "/rule_set")?;
         let set_bytes_max = ID_BYTES_MAX - ID_DIGITS - 1;
@@ -120,8 +124,10 @@ impl CheckedImport {
             rules: BTreeMap::new(),
             replaced: replaces.then(|| format!("{set}.")),
         };
-        for (place, user) in given.users.into_iter().flatten().enumerate() {
+        for (place, user) in json_items(users).enumerate() {
             let at = format!("/users/{place}");
+            let user: UserToImport = request::part(user, &at)?;
+            limits::check_imported("users", place + 1, users_max)?;
             fields::check_name(&user.name, &format!("{at}/name"))?;
             let rights = (user.role.as_deref(), user.regions.as_deref());
             let wanted = WantedUser {
@@ -133,8 +139,9 @@ impl CheckedImport {
                 return Err(HttpProblem::invalid(format!("{at}/name"), detail));
             }
         }
-        for (place, rule) in given.rules.into_iter().flatten().enumerate() {
+        for (place, rule) in json_items(rules).enumerate() {
             let at = format!("/rules/{place}");
+            let rule: AccessRuleBody = request::part(rule, &at)?;
             if rule.tenant.is_some() && rule.tenant.as_deref() != tenant {
                 let detail = "must be the tenant of the whole import";
                 return Err(HttpProblem::invalid(format!("{at}/tenant"), detail));
@@ -145,6 +152,7 @@ impl CheckedImport {
             let number = start.fold(0, |number: u128, byte| (number << 8) | u128::from(*byte));
             let id = format!("{set}.{number:0ID_DIGITS$x}");
             checked.rules.insert(id, rule);
+            limits::check_imported("access rules", checked.rules.len(), rules_max)?;
         }
         Ok(checked)
     }

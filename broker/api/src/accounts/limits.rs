@@ -1,8 +1,9 @@
 //! The numbers of users, tokens and access rules that the cluster and each tenant may have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meridian_access::check_client_limits;
 use meridian_auth::{ClusterUser, Tenant};
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
@@ -79,7 +80,54 @@ pub(super) fn check(plan: &AccountPlan, access: &AccountAccess) -> Result<(), Ht
             None => format!("there would be {count} {kind}, and the limit is {limit}: remove some"),
         }));
     }
+    check_clients(plan, node)
+}
+
+/// Refuses rules that would give one client too many filters.
+fn check_clients(plan: &AccountPlan, node: &Node) -> Result<(), HttpProblem> {
+    let added = || plan.rules.iter().filter_map(|(_, rule)| rule.as_deref());
+    let changed: BTreeSet<&str> = plan.rules.iter().map(|(id, _)| id.as_str()).collect();
+    for owner in BTreeSet::from_iter(added().map(|rule| rule.tenant())) {
+        let known = node.broker.access.cluster();
+        let stored = known.find("", usize::MAX, |_, rule| rule.tenant() == owner);
+        let loads = stored
+            .iter()
+            .filter_map(|(id, rule)| Some((&**id, rule.load()?)));
+        let loads = Vec::from_iter(loads);
+        let kept = loads.iter().filter(|(id, _)| !changed.contains(id));
+        let new = added().filter(|rule| rule.tenant() == owner);
+        let after = (kept.map(|(_, load)| load)).chain(new.filter_map(|rule| rule.load.as_ref()));
+        check_client_limits(loads.iter().map(|(_, load)| load), after)
+            .map_err(|error| HttpProblem::conflict(error.to_string()))?;
+    }
     Ok(())
+}
+
+/// The numbers of users and of rules beyond which no import of the caller can be stored.
+pub(super) fn importable(access: &AccountAccess) -> (usize, usize) {
+    let Some(tenant) = access.scope().tenant() else {
+        return (USERS_MAX, RULES_MAX);
+    };
+    let stored = TenantRecordCounts::of(&access.api.node, tenant);
+    (
+        stored.users.max(users_max(tenant)),
+        stored.rules.max(TENANT_RULES_MAX),
+    )
+}
+
+/// Refuses an import as soon as it has more than `limit` records of a kind.
+pub(super) fn check_imported(kind: &str, count: usize, limit: usize) -> Result<(), HttpProblem> {
+    match count > limit {
+        true => Err(HttpProblem::conflict(format!(
+            "the import has at least {count} {kind}, and the limit is {limit}: remove some"
+        ))),
+        false => Ok(()),
+    }
+}
+
+fn users_max(tenant: &Tenant) -> usize {
+    let own = (tenant.limits.users).and_then(|limit| usize::try_from(limit).ok());
+    own.unwrap_or(TENANT_USERS_MAX)
 }
 
 /// The tenants that get a record that they did not have, by name.
@@ -110,14 +158,8 @@ fn check_tenant(plan: &AccountPlan, node: &Node, tenant: &Tenant) -> Result<(), 
     });
     let tokens = growth(&plan.tokens, has_token, |name, _| tenant.owns_id(name));
     let rules = growth(&plan.rules, has_rule, |id, _| tenant.owns_id(id));
-    let users_max = (tenant.limits.users).and_then(|limit| usize::try_from(limit).ok());
     for (kind, before, added, limit) in [
-        (
-            "users",
-            before.users,
-            users,
-            users_max.unwrap_or(TENANT_USERS_MAX),
-        ),
+        ("users", before.users, users, users_max(tenant)),
         ("tokens", before.tokens, tokens, TENANT_TOKENS_MAX),
         ("access rules", before.rules, rules, TENANT_RULES_MAX),
     ] {

@@ -2,15 +2,45 @@
 
 use std::sync::Arc;
 
-use meridian_access::ClusterRule;
+use meridian_access::{ClusterRule, RuleLoad};
 use meridian_auth::{ClusterAccounts, ClusterUser, Tenant, TenantRecord, TokenRecord};
+
+/// A valid rule without its patterns and filters, which need many times the memory of its text.
+pub(crate) struct PlannedRule {
+    json: Box<str>,
+    tenant: Option<Box<str>>,
+    pub(super) load: Option<RuleLoad>,
+}
+
+impl PlannedRule {
+    pub(super) fn of(rule: &ClusterRule) -> Self {
+        PlannedRule {
+            json: rule.json().into(),
+            tenant: rule.tenant().map(Into::into),
+            load: rule.load(),
+        }
+    }
+
+    pub(super) fn json(&self) -> &str {
+        &self.json
+    }
+
+    pub(super) fn tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
+
+    /// Whether it allows or forbids topics, instead of binding client ids.
+    pub(super) fn is_about_topics(&self) -> bool {
+        self.load.is_some()
+    }
+}
 
 /// Records to set, or with `None` to delete. It has each name at most once.
 #[derive(Default)]
 pub(crate) struct AccountPlan {
     pub(crate) users: Vec<(String, Option<ClusterUser>)>,
     pub(crate) tokens: Vec<(String, Option<TokenRecord>)>,
-    pub(crate) rules: Vec<(String, Option<Arc<ClusterRule>>)>,
+    pub(crate) rules: Vec<(String, Option<Arc<PlannedRule>>)>,
     pub(crate) tenant: Option<(String, TenantRecord)>,
     /// The caller knows that the first rule forbids all other topics.
     pub(crate) denies_others: bool,

@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::access::AccountAccess;
 use super::fields::{AccountSearch, BODY_MAX, LIMIT};
-use super::plan::AccountPlan;
+use super::plan::{AccountPlan, PlannedRule};
 use super::store;
 use crate::access::recording::AuditedObject;
 use crate::http::answer::Paged;
@@ -23,6 +23,8 @@ use crate::http::shared_parameters::Paging;
 
 /// Largest rule as JSON, bytes.
 const RULE_BYTES_MAX: usize = 16 << 10;
+/// The client ids of a binding when each of its users is put in for `%u`, bytes.
+const BOUND_BYTES_MAX: usize = 256 << 10;
 
 /// `allow` and `deny` are about topics, and `deny` wins. `bind` gives client ids to users.
 #[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
@@ -69,7 +71,7 @@ impl AccessRuleBody {
         self,
         tenant: Option<&str>,
         field: &str,
-    ) -> Result<Arc<ClusterRule>, HttpProblem> {
+    ) -> Result<Arc<PlannedRule>, HttpProblem> {
         let text = RuleText {
             effect: match self.effect {
                 None | Some(AccessEffect::Allow) => RuleEffect::Allow,
@@ -86,9 +88,26 @@ impl AccessRuleBody {
             let detail = format!("the rule has more than {RULE_BYTES_MAX} bytes: split it");
             return Err(HttpProblem::invalid(field, detail));
         }
+        if text.effect == RuleEffect::Bind && bound_bytes(&text) > BOUND_BYTES_MAX {
+            let detail = format!(
+                "the client ids of all its users have more than {BOUND_BYTES_MAX} bytes: split the rule"
+            );
+            return Err(HttpProblem::invalid(field, detail));
+        }
         let rule = ClusterRule::new(&text).map_err(|error| HttpProblem::invalid(field, error))?;
-        Ok(Arc::new(rule))
+        Ok(Arc::new(PlannedRule::of(&rule)))
     }
+}
+
+/// See [`BOUND_BYTES_MAX`].
+fn bound_bytes(rule: &RuleText) -> usize {
+    let users = rule.users.as_deref().unwrap_or_default();
+    let user_bytes: usize = users.iter().map(String::len).sum();
+    let of_id = |id: &String| match id.matches("%u").chain(id.matches("${username}")).count() {
+        0 => id.len(),
+        places => places * user_bytes + users.len() * id.len(),
+    };
+    rule.clients.iter().flatten().map(of_id).sum()
 }
 
 /// An access rule of the cluster.
@@ -119,10 +138,10 @@ pub(super) struct DenyOthers {
     deny_others: Option<bool>,
 }
 
-fn shown(id: &str, rule: &ClusterRule) -> AccessRuleAnswer {
+fn shown(id: &str, json: &str) -> AccessRuleAnswer {
     AccessRuleAnswer {
         id: id.to_owned(),
-        rule: serde_json::from_str(rule.json()).expect("both types have the same members"),
+        rule: serde_json::from_str(json).expect("both types have the same members"),
     }
 }
 
@@ -156,7 +175,7 @@ pub(crate) async fn list(
         };
         let rules = api.node.broker.access.cluster();
         let found = rules.find(&search.after, search.wanted_count(), wanted);
-        let found = found.iter().map(|(id, rule)| shown(id, rule));
+        let found = found.iter().map(|(id, rule)| shown(id, rule.json()));
         search.page(found.collect(), |rule: &AccessRuleAnswer| &rule.id)
     });
     Ok(Json(page.await))
@@ -174,7 +193,7 @@ pub(crate) async fn get(
 ) -> Result<Json<AccessRuleAnswer>, HttpProblem> {
     let id = access.id(&id);
     let rule = find(&access.api.node, &id)?;
-    Ok(Json(shown(&id, &rule)))
+    Ok(Json(shown(&id, rule.json())))
 }
 
 /// Add or replace an access rule.
@@ -207,7 +226,7 @@ pub(crate) async fn put(
             denies_others,
             ..AccountPlan::default()
         };
-        Ok((plan, (Extension(object), Json(shown(&id, &rule)))))
+        Ok((plan, (Extension(object), Json(shown(&id, rule.json())))))
     });
     answer.await
 }

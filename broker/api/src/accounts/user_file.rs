@@ -11,7 +11,7 @@ use meridian_fleet::spreadsheet::words::key_of;
 use meridian_fleet::spreadsheet::{
     ColumnTitles, FileKind, FilePreview, SheetRow, Spreadsheet, without_marks,
 };
-use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_gateways::http::HttpProblem;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -20,7 +20,7 @@ use super::import::{CheckedImport, ImportedAccounts};
 use super::users::{PASSWORD_BYTES_MAX, WantedUser, hash_of, read_grant, read_hash};
 use super::{fields, store};
 use crate::http::request::Parameters;
-use crate::http::table_file::{self, FILE_BYTES_MAX, TableBytes, TableParameters};
+use crate::http::table_file::{self, TableBytes, TableParameters};
 
 /// Passwords in one file. All must be hashed within the time limit of a request.
 const PASSWORDS_MAX: usize = 500;
@@ -66,7 +66,7 @@ static USER_FILE: FileKind = FileKind {
 pub(crate) struct ImportedUsers {
     #[serde(flatten)]
     accounts: ImportedAccounts,
-    /// The users with a role whose new password has fewer than 8 characters.
+    /// Always empty: a short password for a user with a role is a mistake of its line.
     short_passwords: Vec<String>,
     /// With `dry_run`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,6 +88,8 @@ enum UserFault {
     TwoPasswords,
     #[error("has a password with a space at an end, or with more than {max} bytes")]
     WrongPassword { max: usize },
+    #[error("has a role, and needs a password with at least {min} characters")]
+    ShortPassword { min: usize },
     #[error("has none of the roles viewer, dispatcher, operator, admin and none")]
     UnknownRole,
     #[error("is refused: {cause}")]
@@ -126,6 +128,7 @@ impl UserRow {
         let name = cell("user").ok_or(UserFault::Empty)?;
         fields::check_name(name, "name")?;
         let former = access.accounts().user(&access.user_name(name));
+        let had_role = former.as_ref().is_some_and(|user| user.grant.is_some());
         let password = exact("password").filter(|text| !text.is_empty());
         let max = PASSWORD_BYTES_MAX;
         let hash = match (password, cell("password_hash")) {
@@ -151,6 +154,13 @@ impl UserRow {
             grant.and_then(|grant| Some(grant.regions.names()?.iter().cloned().collect()))
         };
         let grant = read_grant(name, (role, regions.as_deref()), "")?;
+        if grant.as_ref().map_or(had_role, Option::is_some)
+            && password.is_some_and(password::is_short)
+        {
+            return Err(UserFault::ShortPassword {
+                min: password::ROLE_CHARS_MIN,
+            });
+        }
         Ok(UserRow {
             name: name.to_owned(),
             wanted: WantedUser { hash, grant },
@@ -181,11 +191,11 @@ fn read_rows(access: &AccountAccess, sheet: Spreadsheet) -> (Vec<UserRow>, FileP
     (users, preview)
 }
 
-/// The users with their hashes, and the names of those with a role and a short password.
+/// The users with their hashes.
 async fn hashed(
     rows: Vec<UserRow>,
     is_trial: bool,
-) -> Result<(BTreeMap<String, WantedUser>, Vec<String>), HttpProblem> {
+) -> Result<BTreeMap<String, WantedUser>, HttpProblem> {
     if rows.iter().filter(|row| row.password.is_some()).count() > PASSWORDS_MAX {
         let detail = format!(
             "the file has more than {PASSWORDS_MAX} passwords: divide it, or use the column \
@@ -193,12 +203,9 @@ async fn hashed(
         );
         return Err(HttpProblem::too_large("/", detail));
     }
-    let (mut users, mut short, mut last_hash) = (BTreeMap::new(), Vec::new(), None);
+    let (mut users, mut last_hash) = (BTreeMap::new(), None);
     for mut row in rows {
         if let Some(password) = row.password {
-            if password::is_short(&password) && matches!(row.wanted.grant, Some(Some(_))) {
-                short.push(row.name.clone());
-            }
             // A trial stores nothing, so one hash can stand for all.
             if !is_trial || last_hash.is_none() {
                 last_hash = Some(hash_of(password).await?);
@@ -207,7 +214,7 @@ async fn hashed(
         }
         users.insert(row.name, row.wanted);
     }
-    Ok((users, short))
+    Ok(users)
 }
 
 /// Add or change the users of a CSV or XLSX file, or change nothing.
@@ -232,7 +239,7 @@ pub(crate) async fn import(
     parameters: Parameters,
     body: Body,
 ) -> Result<Response, HttpProblem> {
-    let body = read_body(body, FILE_BYTES_MAX).await?;
+    let (body, _share) = table_file::read(body, access.scope()).await?;
     let choices = table_file::choices(&parameters, &USER_FILE, &[])?;
     let is_trial = parameters.boolean("dry_run")? == Some(true);
     let sheet = Spreadsheet::read(body, &USER_FILE, choices).await;
@@ -242,8 +249,8 @@ pub(crate) async fn import(
     })?;
     let reader = access.clone();
     let (rows, preview) = runtime::blocking(move || read_rows(&reader, sheet)).await;
-    let (accounts, short_passwords) = if preview.mistakes.is_empty() {
-        let (users, short) = hashed(rows, is_trial).await?;
+    let accounts = if preview.mistakes.is_empty() {
+        let users = hashed(rows, is_trial).await?;
         let tenant = parameters.get("tenant").filter(|name| !name.is_empty());
         let checked = CheckedImport::of_users(users, tenant.or(access.tenant_name()));
         let changed = store::change(&access, move |access| {
@@ -251,16 +258,16 @@ pub(crate) async fn import(
             plan.is_trial = is_trial;
             Ok((plan, result))
         });
-        (changed.await?, short)
+        changed.await?
     } else if is_trial {
-        (ImportedAccounts::default(), Vec::new())
+        ImportedAccounts::default()
     } else {
         return Ok(table_file::refusal(preview.mistakes));
     };
     let (object, preview) = (accounts.audited(), is_trial.then(|| preview.finished()));
     let result = ImportedUsers {
         accounts,
-        short_passwords,
+        short_passwords: Vec::new(),
         preview,
     };
     Ok((Extension(object), Json(result)).into_response())

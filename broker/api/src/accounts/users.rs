@@ -50,7 +50,7 @@ pub(crate) struct UserAnswer {
     imported_hash: bool,
     /// `auth.users_file` of this node has a user of this name, which counts instead of this one.
     in_file: bool,
-    /// Only after a change: says that the new password is too short for a user with a role.
+    /// Only after a change: says that the regions of the user do not hold over MQTT.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     warnings: Option<Vec<String>>,
@@ -62,7 +62,7 @@ type UserPage = Paged<UserAnswer>;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct UserChange {
-    /// A new user needs this member or `password_hash`.
+    /// A new user needs this member or `password_hash`. With a role, it needs 8 characters.
     password: Option<String>,
     /// A hash of argon2id, or of a product that `meridian import` reads.
     password_hash: Option<String>,
@@ -227,6 +227,31 @@ fn shown(node: &Node, name: &str, user: &ClusterUser) -> UserAnswer {
     }
 }
 
+/// Warns of a user with regions that the access rules let into another region. It tries the usual
+/// topics of positions and commands.
+fn mqtt_warning(node: &Node, user: &UserAnswer) -> Option<String> {
+    let (name, own) = (&user.name, user.regions.names()?);
+    let accounts = node.broker.auth.cluster();
+    let mut others = match user.tenant.as_ref().and_then(|name| accounts.tenant(name)) {
+        Some(tenant) => tenant.regions.iter().map(ToString::to_string).collect(),
+        None => vec!["another-region".to_owned()],
+    };
+    others.retain(|region| !own.contains(region));
+    let (rights, _) = node.broker.rights(name, Some(name), None);
+    let is_open = |region: &String| {
+        ["gps", "geo", "cmd"].iter().any(|root| {
+            let topic = format!("{root}/{region}/any-device/position").parse();
+            topic.is_ok_and(|topic| rights.may_receive(&topic) || rights.may_publish(&topic))
+        })
+    };
+    others.iter().any(is_open).then(|| {
+        format!(
+            "over MQTT, user {name} can also use the topics of other regions, because regions \
+             limit only the HTTP API: write access rules for the user (`meridian acl`)"
+        )
+    })
+}
+
 fn find(node: &Node, name: &str) -> Result<ClusterUser, HttpProblem> {
     let auth = &node.broker.auth;
     auth.cluster().user(name).ok_or_else(|| {
@@ -341,8 +366,12 @@ pub(crate) async fn put(
         settle_tenant(access, (&name, &wanted), &mut user, named)?;
         let (mut answer, mut plan) = (shown(node, &name, &user), AccountPlan::default());
         if is_short && user.grant.is_some() {
-            answer.warnings = Some(vec![password::short_warning(&name)]);
+            return Err(HttpProblem::invalid(
+                "/password",
+                password::short_refusal(&name),
+            ));
         }
+        answer.warnings = mqtt_warning(node, &answer).map(|warning| vec![warning]);
         if former.as_ref() != Some(&user) {
             plan.users.push((name, Some(user)));
         }

@@ -90,6 +90,20 @@ pub(super) async fn change(
     ))
 }
 
+/// Checks a change of many fences as [`change`] does, and returns it as it would be made.
+pub(super) fn checked(
+    api: &Api,
+    scope: FenceScope<'_>,
+    mut wanted: log::PutFences,
+    condition: &Condition,
+) -> Result<log::PutFences, HttpProblem> {
+    long_work(wanted.encoded_len(), || {
+        let fences = all_fences(api);
+        scope.narrow(&mut wanted, &fences);
+        check(&fences, &wanted, scope, condition, None).map(|()| wanted)
+    })
+}
+
 /// Refuses a change of `fences` that the caller may not make, that does not meet `condition`, or
 /// that makes them too many or too large.
 fn check(
@@ -113,7 +127,7 @@ fn check(
     };
     condition.check(current, &what)?;
     if let Some(tenant) = scope.tenant() {
-        // The caller of a WebSocket has the tenant as it was at the beginning.
+        // The limits may have changed while the body came.
         let present = scope.accounts.tenant(&tenant.name);
         check_limits(fences, wanted, present.as_deref().unwrap_or(tenant))?;
     }

@@ -18,7 +18,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use change::{all_fences, change};
+use change::{all_fences, change, checked};
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_fleet::fences::groups;
@@ -320,6 +320,9 @@ async fn put_all(
     let is_dry = parameters
         .get("dry_run")
         .is_some_and(|value| value != "false");
+    if is_dry {
+        wanted = checked(api, scope, wanted, &condition)?;
+    }
     if let Some(since) = parameters.get("since") {
         if !is_dry {
             return Err(HttpProblem::invalid(
@@ -332,7 +335,6 @@ async fn put_all(
             Some(rehearsal::run(&api.node, caller.scope(), &wanted, since_ms).await?);
     }
     if is_dry {
-        scope.narrow(&mut wanted, &all_fences(api));
         answer.dry_run = Some(trial::compare(&api.node, caller.scope(), wanted).await?);
         return Ok(Json(answer).into_response());
     }

@@ -29,11 +29,16 @@ pub(crate) fn set_aside<'a>(text: Cow<'a, str>, stored: &FenceStore) -> Cow<'a, 
     if !extended_properties().any(|name| text.contains(name)) {
         return text;
     }
-    let changed = change_features(&text, |feature, _| {
-        let is_restored = restore(feature);
-        set_aside_in(feature, stored) || is_restored
-    });
+    let changed = change_features(&text, |feature, _| set_aside_anew(feature, stored));
     changed.map_or(text, Cow::Owned)
+}
+
+/// [`set_aside`] for the members of a Feature. Returns whether they were changed.
+pub(super) fn set_aside_anew(feature: &mut JsonMembers<'_>, stored: &FenceStore) -> bool {
+    let is_restored = restore(feature);
+    let properties = feature.get("properties").unwrap_or_default();
+    let has_settings = extended_properties().any(|name| properties.contains(name));
+    (has_settings && set_aside_in(feature, stored)) || is_restored
 }
 
 fn set_aside_in(feature: &mut JsonMembers<'_>, stored: &FenceStore) -> bool {

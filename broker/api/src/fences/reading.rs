@@ -2,26 +2,34 @@
 //!
 //! `body ─► **reading** ─► change`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use jiff::Timestamp;
 use meridian_fleet::fences::groups;
+use meridian_fleet::fences::limits::{ALL_BYTES_MAX, TENANT_BYTES_MAX};
+use meridian_fleet::fences::owners::belongs_to;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{
-    Fence, FenceError, JsonMembers, change_features, fence_warnings, read_fence_file,
-    split_collection, with_ids_from, with_offsets,
+    Fence, FenceError, JsonMembers, WrongFeature, add_offsets, check_coordinate_system,
+    check_feature_size, convert_feature, decode_fence_file, fence_warnings, is_kml, json_items,
+    kml_features, read_features, read_fence_file, with_offsets,
 };
 use meridian_queries::fences::VisibleFences;
 use meridian_shard::{FenceStore, log};
-use serde_json::{Map, Value, json};
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
 
 use super::change::all_fences;
-use super::own_properties::{self, set_aside};
+use super::own_properties::{self, set_aside, set_aside_anew};
 use super::scope::FenceScope;
 use crate::Api;
 use crate::access::caller::Caller;
 use crate::http::request;
+
+/// Mistakes that an answer names. The rest of the file is not read.
+const MISTAKES_MAX: usize = 21;
 
 /// The fence of a Feature with the whole id `id`, and warnings of properties without effect.
 /// `stored`: the fences before the change.
@@ -31,27 +39,35 @@ pub(super) fn read_one(
     body: &[u8],
     stored: &FenceStore,
 ) -> Result<(log::FenceRecord, Vec<String>), HttpProblem> {
+    let text = decode_fence_file(body).map_err(|error| wrong(&error, b""))?;
+    if is_kml(&text) {
+        let detail = "expected a Feature, found XML: send a KML file to POST fences";
+        return Err(HttpProblem::invalid("/type", detail));
+    }
+    let body = request::object_text(text.as_bytes())?.as_bytes();
+    check_feature_size(&text, "").map_err(|error| wrong(&error, b""))?;
     let body = read_fence_file(body).map_err(|error| wrong(&error, body))?;
     let body = with_offsets(body, Timestamp::now());
-    let feature: Map<String, Value> = request::object(body.as_bytes())?;
-    let given = |value: Option<&Value>| value.filter(|value| !value.is_null()).cloned();
-    let own = given(feature.get("id"));
-    let own = own.map(|own| ("/id", own)).or_else(|| {
-        let below = given(feature.get("properties")?.get("id"))?;
-        Some(("/properties/id", below))
+    // All members that are not changed keep their texts.
+    let mut members = JsonMembers::read(&body).map_err(|error| {
+        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
+    })?;
+    let given = |of: &JsonMembers<'_>| serde_json::from_str::<Option<Value>>(of.get("id")?).ok()?;
+    let own = given(&members).map(|own| ("/id", own)).or_else(|| {
+        let properties = JsonMembers::read(members.get("properties")?).ok()?;
+        Some(("/properties/id", given(&properties)?))
     });
     let seen = VisibleFences::among(stored, scope.caller);
     let is_same = |own: &Value| id_text(own).is_some_and(|own| scope.whole_id(&seen, &own) == id);
     if let Some((place, own)) = own.as_ref().filter(|(_, own)| !is_same(own)) {
         return Err(HttpProblem::invalid(
             *place,
-            format!("the id of the Feature is {own}, but the path has {id}"),
+            format!(
+                "the id of the Feature is {:.200}, but the path has {id}",
+                own.to_string()
+            ),
         ));
     }
-    // All other members keep their texts.
-    let mut members = JsonMembers::read(&body).map_err(|error| {
-        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
-    })?;
     if own.is_none() {
         members.set("id", json!(id).to_string());
     }
@@ -88,6 +104,7 @@ pub(super) async fn read_change(
     let read = tokio::task::spawn_blocking(move || {
         let scope = FenceScope::new(&node, &author);
         let features = read_collection(scope, &body, id_property.as_deref(), &stored)?;
+        drop(body);
         let texts = features
             .iter()
             .map(|(id, text)| (id.as_str(), text.as_str()));
@@ -115,61 +132,100 @@ fn read_collection(
     id_property: Option<&str>,
     stored: &FenceStore,
 ) -> Result<Vec<(String, String)>, HttpProblem> {
-    let mut text = read_fence_file(body).map_err(|error| wrong(&error, body))?;
-    if let Some(property) = id_property {
-        let named = with_ids_from(&text, property);
-        text = named
-            .map_err(|error| wrong(&error, text.as_bytes()))?
-            .into();
-    }
-    if scope.accounts.has_tenants() {
-        // `split_collection` also reads an array, whose Features would keep their ids and regions.
-        if text.trim_start().starts_with('[') {
-            return Err(HttpProblem::invalid(
-                "/",
-                "must be a FeatureCollection, not an array",
-            ));
+    let text = decode_fence_file(body).map_err(|error| wrong(&error, b""))?;
+    let (seen, now) = (VisibleFences::among(stored, scope.caller), Timestamp::now());
+    let features = read_features(feature_texts(&text)?, |feature, place| {
+        let mut is_changed = convert_feature(feature, place, id_property)?;
+        is_changed |= scope.accounts.has_tenants() && scope.adopt(feature, &seen);
+        is_changed |= add_offsets(feature, now);
+        Ok(set_aside_anew(feature, stored) || is_changed)
+    });
+    let (mut valid, mut mistakes) = (Vec::new(), Vec::<WrongFeature>::new());
+    let (mut bytes, bytes_max) = (0, storable_bytes(scope, stored));
+    for feature in features {
+        match feature {
+            Ok((id, text)) => {
+                bytes += text.len();
+                valid.push((id, text));
+            }
+            Err(mistake) => mistakes.push(mistake),
         }
-        let seen = VisibleFences::among(stored, scope.caller);
-        let adopted = change_features(&text, |feature, _| scope.adopt(feature, &seen));
-        text = adopted.map_or(text, Into::into);
-    }
-    let text = set_aside(with_offsets(text, Timestamp::now()), stored);
-    let body = text.as_bytes();
-    split_collection(&text).or_else(|error| {
-        // If the frame of the collection is wrong, this error names the place and the value found
-        // there.
-        let collection: Collection = request::object(body)?;
-        if collection.r#type != "FeatureCollection" {
-            let found = format!(
-                "the type must be FeatureCollection, not {:?}",
-                collection.r#type
-            );
-            return Err(HttpProblem::invalid("/type", found));
+        if mistakes.len() == MISTAKES_MAX || bytes > bytes_max {
+            break;
         }
-        let file = json!({ "features": collection.features });
-        Err(wrong_in(&error, &file))
-    })
+    }
+    if let Some(first) = mistakes.first() {
+        let words = Vec::from_iter(mistakes.iter().map(|mistake| &*mistake.words));
+        return Err(invalid(&first.error, words.join("; ")));
+    }
+    if bytes > bytes_max {
+        let detail = format!(
+            "the fences of the file have at least {bytes} bytes, and the limit is {bytes_max}: \
+             remove fences, or draw them with fewer positions"
+        );
+        return Err(HttpProblem::too_large("/", detail));
+    }
+    Ok(valid)
+}
+
+/// The size of fences beyond which no change of the caller can be stored.
+fn storable_bytes(scope: FenceScope<'_>, stored: &FenceStore) -> usize {
+    let Some(tenant) = scope.tenant() else {
+        return ALL_BYTES_MAX;
+    };
+    // A tenant above its limit can still replace its fences.
+    let all = stored.records().zip(stored.iter());
+    let own = all.filter(|(_, fence)| belongs_to(fence, tenant));
+    TENANT_BYTES_MAX.max(own.map(|(record, _)| record.feature_json.len()).sum())
+}
+
+type FeatureTexts<'a> = Box<dyn Iterator<Item = Result<Cow<'a, str>, FenceError>> + 'a>;
+
+/// The Features of a KML file or of a FeatureCollection.
+fn feature_texts(file: &str) -> Result<FeatureTexts<'_>, HttpProblem> {
+    if is_kml(file) {
+        return Ok(Box::new(
+            kml_features(file).map(|text| text.map(Cow::Owned)),
+        ));
+    }
+    let is_read = |name: &str| matches!(name, "type" | "crs");
+    let (
+        Collection {
+            r#type: kind, crs, ..
+        },
+        [features],
+    ) = request::with_lists(file.as_bytes(), ["features"], is_read)?;
+    check_coordinate_system(&crs).map_err(|error| wrong(&error, b""))?;
+    if kind != "FeatureCollection" {
+        let found = format!("the type must be FeatureCollection, not {kind:?}");
+        return Err(HttpProblem::invalid("/type", found));
+    }
+    Ok(Box::new(json_items(features).map(|text| Ok(text.into()))))
 }
 
 #[derive(serde::Deserialize)]
 struct Collection {
     r#type: String,
-    features: Vec<Value>,
+    #[serde(default)]
+    crs: Value,
+    #[serde(rename = "features")]
+    _features: Vec<IgnoredAny>,
 }
 
-/// The mistakes in `body`. The field has the place of the first one, and the detail describes all
-/// in words.
-fn wrong(error: &FenceError, body: &[u8]) -> HttpProblem {
-    wrong_in(error, &serde_json::from_slice(body).unwrap_or_default())
+/// The mistake in `feature`, which is empty if the text cannot be parsed.
+fn wrong(error: &FenceError, feature: &[u8]) -> HttpProblem {
+    invalid(
+        error,
+        error.in_words(&serde_json::from_slice(feature).unwrap_or_default()),
+    )
 }
 
-fn wrong_in(error: &FenceError, file: &Value) -> HttpProblem {
+fn invalid(error: &FenceError, words: String) -> HttpProblem {
     let place = match error.pointer.as_str() {
         "" => "/",
         pointer => pointer,
     };
-    HttpProblem::invalid(place, error.in_words(file))
+    HttpProblem::invalid(place, words)
 }
 
 #[cfg(test)]

@@ -13,8 +13,9 @@ use async_graphql::extensions::{
 use async_graphql::parser::types::{ExecutableDocument, Selection, SelectionSet};
 use async_graphql::{Name, Pos, Request, ServerError, ServerResult, ValidationResult};
 
-use super::refused;
-use crate::access::caller::Caller;
+use super::words::{WORDS_MAX, words};
+use super::{conflicts, refused};
+use crate::access::caller::{Caller, CallerProof};
 
 /// Levels of a query. The queries with which tools read the schema have 15.
 const DEPTH_MAX: usize = 20;
@@ -22,9 +23,15 @@ const DEPTH_MAX: usize = 20;
 const COMPLEXITY_MAX: usize = 500_000;
 /// Levels of brackets in the text, and of fragments in each other. Each needs stack.
 const NESTING_MAX: usize = 128;
+/// Fields that a query names. The validation may report each of them, and each of their arguments,
+/// in an error that repeats their names.
+const NAMED_FIELDS_MAX: usize = 10_000;
+const ARGUMENTS_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 256;
+const STRING_BYTES_MAX: usize = 256 << 10;
 
-/// The caller of a WebSocket. Each of its operations counts as a request.
-pub(super) struct SocketCaller(pub(super) Caller);
+/// The caller of a WebSocket, with its proof. Each of its operations counts as a request.
+pub(super) struct SocketCaller(pub(super) Caller, pub(super) CallerProof);
 
 /// Checks each request of a schema.
 pub(super) struct QueryLimits;
@@ -43,12 +50,16 @@ impl Extension for QueryLimits {
         mut request: Request,
         next: NextPrepareRequest<'_>,
     ) -> ServerResult<Request> {
-        if let Some(SocketCaller(caller)) = context.data_opt::<SocketCaller>() {
+        if let Some(SocketCaller(caller, _)) = context.data_opt::<SocketCaller>() {
             let taken = caller.take_request();
             taken.map_err(|problem| refused(problem).into_server_error(Pos::default()))?;
         }
-        check_fields(written_fields(&request.query)?)?;
-        check_fields(spread_fields(request.parsed_query()?)?)?;
+        check_text(&request.query)?;
+        check_size(
+            spread_fields(request.parsed_query()?)?,
+            "fields",
+            NAMED_FIELDS_MAX,
+        )?;
         next.run(context, request).await
     }
 
@@ -83,60 +94,35 @@ fn too_deep(levels: usize, of: &str, limit: usize) -> ServerError {
     ServerError::new(message, None)
 }
 
-/// Counts the fields in the text of a query, in one pass and without memory. Mistakes in the text
-/// are left to the parser.
-fn written_fields(query: &str) -> ServerResult<usize> {
-    let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    let (mut fields, mut nesting, mut parentheses) = (0_usize, 0_usize, 0_usize);
-    // Whether the next name is that of a directive, a fragment or a type.
-    let mut names_no_field = false;
-    let mut rest = query.as_bytes();
-    while let Some(first) = rest.first() {
-        let is_selection = nesting > 0 && parentheses == 0;
-        let mut length = 1;
-        match first {
-            b'"' => length = string_length(rest),
-            b'#' => length = rest.iter().take_while(|at| !b"\r\n".contains(at)).count(),
-            b'{' | b'[' | b'(' => {
-                nesting += 1;
-                parentheses += usize::from(*first == b'(');
-                names_no_field = false;
+fn check_size(count: usize, of: &str, limit: usize) -> ServerResult<()> {
+    if count <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "Query is too large. It has at least {count} {of}; the limit is {limit}. Divide it, and \
+         send fences as variables."
+    );
+    Err(ServerError::new(message, None))
+}
+
+/// Checks the text of a query before it is parsed.
+fn check_text(query: &str) -> ServerResult<()> {
+    let mut nesting = 0_usize;
+    for (word, count) in words(query).zip(1..) {
+        check_size(count, "words and brackets", WORDS_MAX)?;
+        match word {
+            "{" | "[" | "(" => nesting += 1,
+            "}" | "]" | ")" => nesting = nesting.saturating_sub(1),
+            _ if word.starts_with('"') => {
+                check_size(word.len(), "bytes in a string", STRING_BYTES_MAX)?
             }
-            b'}' | b']' | b')' => {
-                nesting = nesting.saturating_sub(1);
-                parentheses = parentheses.saturating_sub(usize::from(*first == b')'));
-            }
-            b'@' | b'.' => names_no_field = true,
-            // The name before it was an alias.
-            b':' if is_selection => fields = fields.saturating_sub(1),
-            _ if is_name(first) => {
-                length = rest.iter().take_while(|at| is_name(at)).count();
-                fields += usize::from(is_selection && !names_no_field);
-                names_no_field &= &rest[..length] == b"on";
-            }
-            _ => {}
+            _ => check_size(word.len(), "bytes in a name", NAME_BYTES_MAX)?,
         }
         if nesting > NESTING_MAX {
             return Err(too_deep(nesting, "levels of brackets", NESTING_MAX));
         }
-        rest = &rest[length..];
     }
-    Ok(fields)
-}
-
-/// The length of the string at the start of `text`, with its quotes (GraphQL §2.9.4).
-fn string_length(text: &[u8]) -> usize {
-    let is_block = text.starts_with(b"\"\"\"");
-    let quotes = &text[..if is_block { 3 } else { 1 }];
-    let mut at = quotes.len();
-    while let Some(rest @ [first, following @ ..]) = text.get(at..) {
-        if rest.starts_with(quotes) {
-            return at + quotes.len();
-        }
-        let is_escape = *first == b'\\' && (!is_block || following.starts_with(quotes));
-        at += if is_escape { 1 + quotes.len() } else { 1 };
-    }
-    text.len()
+    Ok(())
 }
 
 /// Counts the fields of a document, those of a fragment once for each of its uses. The validation
@@ -146,6 +132,15 @@ fn spread_fields(document: &ExecutableDocument) -> ServerResult<usize> {
     let mut fields = 0_usize;
     for (_, operation) in document.operations.iter() {
         let selections = &operation.node.selection_set.node;
+        fields = fields.saturating_add(fields_of(selections, document, &mut counted, 0)?);
+    }
+    // The validation also visits the fragments that no operation uses.
+    let unused = document
+        .fragments
+        .iter()
+        .filter(|(name, _)| !counted.contains_key(name));
+    for (_, fragment) in Vec::from_iter(unused) {
+        let selections = &fragment.node.selection_set.node;
         fields = fields.saturating_add(fields_of(selections, document, &mut counted, 0)?);
     }
     Ok(fields)
@@ -165,6 +160,11 @@ fn fields_of<'a>(
     for selection in &selections.items {
         let more = match &selection.node {
             Selection::Field(field) => {
+                check_size(
+                    field.node.arguments.len(),
+                    "arguments in a field",
+                    ARGUMENTS_MAX,
+                )?;
                 let inner = &field.node.selection_set.node;
                 fields_of(inner, document, counted, nesting + 1)?.saturating_add(1)
             }
@@ -187,6 +187,10 @@ fn fields_of<'a>(
             }
         };
         fields = fields.saturating_add(more);
+    }
+    // A set with more fields is refused for their number.
+    if fields <= NAMED_FIELDS_MAX {
+        conflicts::check(selections, document)?;
     }
     Ok(fields)
 }
@@ -215,21 +219,20 @@ mod tests {
             (r#"{ a(s: "\" ) b \\") c(s: "") d }"#, 3),
             (r#"{ a(s: """ " \""" ) b \ """) c }"#, 2),
         ] {
-            assert_eq!(written_fields(query), Ok(fields), "{query}");
             let document = parse_query(query).expect("valid");
             assert_eq!(spread_fields(&document), Ok(fields), "{query}");
         }
         for broken in ["} ) : a", "{ a(s: \"\\", "{ a(s: \"\"\"\\\"\"\""] {
-            assert!(written_fields(broken).is_ok(), "{broken}");
+            assert!(check_text(broken).is_ok(), "{broken}");
         }
     }
 
     #[tokio::test]
-    async fn too_many_fields_and_brackets_are_refused_before_the_text_is_parsed() {
+    async fn too_many_words_and_brackets_are_refused_before_the_text_is_parsed() {
         // Both texts lack their end, which the parser would report.
-        let long = refusal(&format!("{{ {}", "a ".repeat(COMPLEXITY_MAX + 1))).await;
+        let long = refusal(&format!("{{ {}", "a ".repeat(WORDS_MAX))).await;
         assert!(
-            long.contains("500001 fields; the limit is 500000"),
+            long.contains("50001 words and brackets; the limit is 50000"),
             "{long}"
         );
         let deep = refusal(&format!("{{ a(b: {}", "[".repeat(100_000))).await;

@@ -9,6 +9,7 @@
 //! when a client has vanished. `limits` refuses queries that are too large, and `large_queries`
 //! has the others checked on another thread.
 
+mod conflicts;
 mod device_changes;
 mod fence_changes;
 mod large_queries;
@@ -17,16 +18,20 @@ mod live;
 mod media_type;
 mod messages;
 mod mutation;
+mod operation;
 mod pings;
 mod query;
 mod socket;
+mod socket_input;
 mod subscription;
 mod types;
+mod variables;
+mod words;
 
 use std::sync::{Arc, LazyLock};
 
 use async_graphql::{
-    Context, Error, ErrorExtensionValues, Executor as _, Request, Result, SDLExportOptions, Schema,
+    Context, Error, ErrorExtensionValues, Executor as _, Result, SDLExportOptions, Schema,
     Value as Input,
 };
 use axum::Extension;
@@ -39,6 +44,7 @@ use limits::QueryLimits;
 use meridian_gateways::http::{HttpProblem, read_body};
 use messages::{GraphqlRequest, GraphqlResult};
 use mutation::Mutation;
+use operation::RunningOperation;
 use query::Query;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,7 +53,8 @@ use subscription::SubscriptionRoot;
 
 use crate::access::caller::Caller;
 use crate::access::client::ApiPeer;
-use crate::http::request::{self, LIMIT_MAX, Parameters};
+use crate::http::body_budget::BodyShare;
+use crate::http::request::{LIMIT_MAX, Parameters};
 use crate::{Api, ApiState};
 
 /// Largest request, bytes. Larger files of fences go to `PUT fences`.
@@ -98,7 +105,8 @@ pub(super) async fn answer(
     body: Body,
 ) -> Result<Response, HttpProblem> {
     let body = read_body(body, BODY_MAX).await?;
-    let request: Request = request::object(&body)?;
+    let request = RunningOperation::read(&body, BodyShare::new(caller.scope()))?;
+    drop(body);
     let request = request.data(api).data(caller).data(client);
     let response = Box::pin(SCHEMA.execute(request)).await;
     Ok(media_type::respond(&headers, response))

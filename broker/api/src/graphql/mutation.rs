@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use async_graphql::{Context, Object, Result};
-use axum::body::Bytes;
 use axum::http::Method;
 use meridian_gateways::http::HttpProblem;
-use serde_json::Value;
 
+use super::limits::SocketCaller;
+use super::operation::RunningOperation;
 use super::types::StoredRevision;
+use super::variables::JsonArgument;
 use super::{api, caller, refused};
+use crate::access::caller::Caller;
 use crate::access::client::ApiPeer;
 use crate::access::guard;
 use crate::fences;
@@ -30,16 +32,15 @@ impl Mutation {
         &self,
         ctx: &Context<'_>,
         id: String,
-        feature: Value,
+        feature: JsonArgument,
         if_rev: Option<Long>,
     ) -> Result<Option<StoredRevision>> {
-        let (api, caller) = (api(ctx), caller(ctx));
+        let (api, caller) = (api(ctx), &author(ctx).await?);
         let change = async {
             let condition = condition(if_rev)?;
-            let body = feature.to_string();
-            fences::store(api, caller, &id, body.as_bytes(), &condition).await
+            fences::store(api, caller, &id, &feature.0, &condition).await
         };
-        let stored = changed(ctx, (&Method::PUT, FENCE), &id, change).await?;
+        let stored = changed(ctx, caller, (&Method::PUT, FENCE), &id, change).await?;
         Ok(Some(StoredRevision {
             rev: stored.revision.into(),
             warnings: stored.warnings,
@@ -50,16 +51,18 @@ impl Mutation {
     async fn put_fences(
         &self,
         ctx: &Context<'_>,
-        collection: Value,
+        collection: JsonArgument,
         #[graphql(default = false)] replace_all: bool,
     ) -> Result<Option<StoredFences>> {
-        let body = Bytes::from(collection.to_string());
-        let change = fences::store_all(api(ctx), caller(ctx), body, replace_all);
+        let caller = &author(ctx).await?;
+        let change = fences::store_all(api(ctx), caller, collection.0, replace_all);
         let method = match replace_all {
             true => Method::PUT,
             false => Method::POST,
         };
-        changed(ctx, (&method, FENCES), "", change).await.map(Some)
+        changed(ctx, caller, (&method, FENCES), "", change)
+            .await
+            .map(Some)
     }
 
     /// Removes one fence, and returns its id. With if_rev, only if this is still its revision
@@ -69,25 +72,42 @@ impl Mutation {
         id: String,
         if_rev: Option<Long>,
     ) -> Result<Option<String>> {
-        let (api, caller) = (api(ctx), caller(ctx));
+        let (api, caller) = (api(ctx), &author(ctx).await?);
         let change = async {
             let condition = condition(if_rev)?;
             fences::remove_one(api, caller, &id, &condition).await
         };
-        let removed = changed(ctx, (&Method::DELETE, FENCE), &id, change).await?;
+        let removed = changed(ctx, caller, (&Method::DELETE, FENCE), &id, change).await?;
         Ok(Some(removed))
     }
+}
+
+/// The caller of one change, with its present rights. Each change counts for the rate of a token.
+async fn author(ctx: &Context<'_>) -> Result<Caller> {
+    let author = match ctx.data_opt::<SocketCaller>() {
+        Some(SocketCaller(_, proof)) => {
+            guard::check_certificate(&proof.client).map_err(refused)?;
+            proof.caller(api(ctx)).await.map_err(refused)?
+        }
+        None => caller(ctx).clone(),
+    };
+    // The request itself has counted for its first change.
+    if !ctx.data::<RunningOperation>()?.begin_change() {
+        author.take_request().map_err(refused)?;
+    }
+    Ok(author)
 }
 
 /// Makes a change that `route` makes, too, for callers with the role for that route.
 async fn changed<T>(
     ctx: &Context<'_>,
+    caller: &Caller,
     route: (&Method, &str),
     object: &str,
     change: impl Future<Output = Result<T, HttpProblem>> + Send,
 ) -> Result<T> {
     let client: &ApiPeer = ctx.data_unchecked::<Arc<ApiPeer>>();
-    let changed = guard::change(api(ctx), (caller(ctx), client), route, object, change);
+    let changed = guard::change(api(ctx), (caller, client), route, object, change);
     changed.await.map_err(refused)
 }
 

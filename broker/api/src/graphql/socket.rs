@@ -20,6 +20,7 @@ use futures::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use meridian_gateways::http::HttpProblem;
+use serde::de::Error as _;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -30,6 +31,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 
 use super::limits::SocketCaller;
 use super::pings::Pings;
+use super::socket_input::{CountedReader, SocketInput};
 use super::{BODY_MAX, SCHEMA, refused};
 use crate::Api;
 use crate::access::caller::{Caller, CallerProof, RequestCredentials, must_sign_in};
@@ -167,7 +169,7 @@ struct Opening {
 impl Opening {
     /// Finds the caller, and returns the data for its operations. `payload`: that of the first
     /// message. Every role may query, so the role is only checked for mutations.
-    async fn begin(mut self, payload: Value) -> Result<Data> {
+    async fn begin(mut self, payload: Value, input: SocketInput) -> Result<Data> {
         let caller = match self.caller {
             Some(caller) => caller,
             None => {
@@ -178,12 +180,13 @@ impl Opening {
                 self.proof.caller(&self.api).await.map_err(refused)?
             }
         };
+        input.count_for(caller.scope());
         let mut data = Data::default();
         data.insert(Arc::clone(&self.proof.client));
         data.insert(self.api);
         // If the WebSocket has ended meanwhile, nothing waits for it.
-        let _unless_ended = self.begun.send((self.proof, caller.clone()));
-        data.insert(SocketCaller(caller.clone()));
+        let _unless_ended = self.begun.send((self.proof.clone(), caller.clone()));
+        data.insert(SocketCaller(caller.clone(), self.proof));
         data.insert(caller);
         Ok(data)
     }
@@ -210,15 +213,18 @@ async fn serve(opening: Opening, upgraded: Upgraded) {
     let config = WebSocketConfig::default()
         .max_message_size(Some(BODY_MAX))
         .max_frame_size(Some(BODY_MAX));
-    let io = TokioIo::new(upgraded);
+    let input = SocketInput::default();
+    let (reading, writing) = tokio::io::split(TokioIo::new(upgraded));
+    let io = tokio::io::join(CountedReader(reading, input.clone()), writing);
     let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
-    let begin = move |payload| opening.begin(payload);
-    converse(socket, Pings::default(), begin).await;
+    let of_caller = input.clone();
+    let begin = move |payload| opening.begin(payload, of_caller);
+    converse(socket, input, Pings::default(), begin).await;
 }
 
 /// Answers the messages of a client until it leaves, or no longer answers the pings. `begin`
 /// returns the data for its operations from the payload of its first message.
-async fn converse<S, B, F>(socket: WebSocketStream<S>, pings: Pings, begin: B)
+async fn converse<S, B, F>(socket: WebSocketStream<S>, input: SocketInput, pings: Pings, begin: B)
 where
     S: AsyncRead + AsyncWrite + Unpin,
     B: FnOnce(Value) -> F + Send + 'static,
@@ -229,14 +235,18 @@ where
     let activity = Arc::clone(&pings);
     let requests = receiving
         .inspect(move |_| activity.received())
-        .take_while(|message| ready(matches!(message, Ok(message) if !message.is_close())))
-        .filter_map(|message| {
-            ready(match message {
-                Ok(Message::Text(text)) => Some(text.as_str().to_owned()),
-                _ => None,
-            })
+        .take_while(|message| ready(!matches!(message, Ok(Message::Close(_)))))
+        .filter_map(move |message| {
+            let read = match message {
+                Ok(Message::Text(text)) => input.message(&text).map_err(|one| refused(one).message),
+                Ok(_) => return ready(None),
+                Err(error) => Err(error.to_string()),
+            };
+            // An error becomes the reason with which the WebSocket closes.
+            ready(Some(read.map_err(serde_json::Error::custom)))
         });
-    let answers = WebSocket::new(SCHEMA.clone(), requests, WebSocketProtocols::GraphQLWS);
+    let answers =
+        WebSocket::from_message_stream(SCHEMA.clone(), requests, WebSocketProtocols::GraphQLWS);
     let mut answers = pin!(answers.on_connection_init(begin));
     loop {
         let message = tokio::select! {
@@ -296,7 +306,10 @@ mod tests {
     async fn serve_client(stream: DuplexStream) {
         let pings = Pings::new(ANSWER_TIMEOUT / 20, ANSWER_TIMEOUT);
         let socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
-        converse(socket, pings, |_| ready(Ok(Data::default()))).await;
+        converse(socket, SocketInput::default(), pings, |_| {
+            ready(Ok(Data::default()))
+        })
+        .await;
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod answer;
+pub(crate) mod body_budget;
 pub(crate) mod condition;
 pub(crate) mod missing_shards;
 pub(crate) mod request;

@@ -8,15 +8,20 @@ use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::parse_iso8601_ms;
+use meridian_geo_engine::{json_entries, json_tree_bytes, parse_iso8601_ms};
 use meridian_queries::history::HistoryQueryError;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::http::answer::Paged;
 
 /// Largest number of results in one answer.
 pub(crate) const LIMIT_MAX: usize = 10_000;
+/// Memory for the values that are parsed at once, without their strings.
+const TREE_BYTES_MAX: usize = 4 << 20;
+/// One item of a long list, or all members beside such lists, bytes.
+const PART_BYTES_MAX: usize = 256 << 10;
 
 /// The single name in a path, such as a fence's id.
 pub(crate) struct Name(pub(crate) String);
@@ -255,33 +260,97 @@ pub(crate) fn page<P: Ord + Display + FromStr, T>(
     Ok(Paged::new(data, cursor))
 }
 
-/// Reads JSON: any value.
-pub(crate) fn json(body: &[u8]) -> Result<Value, HttpProblem> {
-    serde_json::from_slice(body).map_err(|error| {
-        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
-    })
+fn not_json(error: impl Display) -> HttpProblem {
+    HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
+}
+
+/// Checks that a body is a JSON object, and returns its text.
+pub(crate) fn object_text(body: &[u8]) -> Result<&str, HttpProblem> {
+    let text = serde_json::from_slice::<&RawValue>(body)
+        .map_err(not_json)?
+        .get();
+    let kind = match text.as_bytes()[0] {
+        b'{' => return Ok(text),
+        b'[' => "an array",
+        b'"' => "a string",
+        b'n' => "null",
+        b't' | b'f' => "a boolean",
+        _ => "a number",
+    };
+    let detail = format!("the body must be a JSON object, not {kind}");
+    Err(HttpProblem::invalid("/", detail))
 }
 
 /// Reads a JSON object into `T`; a mistake names its place and the value found there.
 pub(crate) fn object<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpProblem> {
-    let value = json(body)?;
-    if !value.is_object() {
-        return Err(HttpProblem::invalid(
-            "/",
-            format!("the body must be a JSON object, not {}", kind(&value)),
-        ));
+    value(object_text(body)?, "")
+}
+
+/// Reads the JSON text at the pointer `at` of a body.
+pub(crate) fn value<T: DeserializeOwned>(text: &str, at: &str) -> Result<T, HttpProblem> {
+    let field = |below: &str| match format!("{at}{below:.1000}") {
+        root if root.is_empty() => "/".to_owned(),
+        field => field,
+    };
+    if json_tree_bytes(text.as_bytes()) > TREE_BYTES_MAX {
+        let detail = format!(
+            "has too many values: they need more than {} MiB of memory, which is the limit",
+            TREE_BYTES_MAX >> 20
+        );
+        return Err(HttpProblem::too_large(field(""), detail));
     }
-    serde_path_to_error::deserialize(value).map_err(|error| {
-        let pointer = pointer(error.path());
-        HttpProblem::invalid(pointer, error.into_inner().to_string())
+    let tree: Value = serde_json::from_str(text).map_err(not_json)?;
+    serde_path_to_error::deserialize(tree).map_err(|error| {
+        // The error repeats the wrong value, which may be long.
+        let detail = format!("{:.1000}", error.inner().to_string());
+        HttpProblem::invalid(field(&pointer(error.path())), detail)
     })
+}
+
+/// Reads a small part of a large body, such as an item of a list. `at` is its pointer.
+pub(crate) fn part<T: DeserializeOwned>(text: &str, at: &str) -> Result<T, HttpProblem> {
+    check_part(text.len(), at)?;
+    value(text, at)
+}
+
+fn check_part(bytes: usize, at: &str) -> Result<(), HttpProblem> {
+    if bytes <= PART_BYTES_MAX {
+        return Ok(());
+    }
+    let detail =
+        format!("is larger than {PART_BYTES_MAX} bytes, the limit for this part of the body");
+    Err(HttpProblem::too_large(at, detail))
+}
+
+/// Reads a JSON object whose members `lists` may be long arrays. `T` gets them empty, and their
+/// texts are returned. Other members count only if `is_read` says so.
+pub(crate) fn with_lists<'a, T: DeserializeOwned, const N: usize>(
+    body: &'a [u8],
+    lists: [&str; N],
+    is_read: fn(&str) -> bool,
+) -> Result<(T, [&'a str; N]), HttpProblem> {
+    let (mut others, mut texts) = (String::new(), ["[]"; N]);
+    for (name, mut text) in json_entries(object_text(body)?) {
+        match lists.iter().position(|list| *list == name) {
+            Some(at) if text.starts_with('[') => texts[at] = std::mem::replace(&mut text, "[]"),
+            Some(at) => texts[at] = "[]",
+            None if is_read(&name) => {}
+            None => continue,
+        }
+        check_part(
+            others.len() + name.len() + text.len(),
+            &format!("/{name:.100}"),
+        )?;
+        others += &format!("{}:{text},", Value::from(name));
+    }
+    let others = format!("{{{}}}", others.trim_end_matches(','));
+    Ok((value(&others, "")?, texts))
 }
 
 /// A path as a JSON pointer (RFC 6901).
 fn pointer(path: &serde_path_to_error::Path) -> String {
     use serde_path_to_error::Segment;
-    let pointer: String = path
-        .iter()
+    path.iter()
         .map(|segment| match segment {
             Segment::Seq { index } => format!("/{index}"),
             Segment::Map { key } | Segment::Enum { variant: key } => {
@@ -289,24 +358,7 @@ fn pointer(path: &serde_path_to_error::Path) -> String {
             }
             Segment::Unknown => String::new(),
         })
-        .collect();
-    if pointer.is_empty() {
-        "/".to_owned()
-    } else {
-        pointer
-    }
-}
-
-/// The type of a value, in words.
-fn kind(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "a boolean",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
-    }
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,16 +1,40 @@
 //! The body, the parameters and the refusal of the routes that import a CSV or XLSX file.
 
+use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
+use meridian_auth::Scope;
 use meridian_fleet::spreadsheet::{FileChoices, FileKind, LineMistake, SHOWN_MISTAKES_MAX};
-use meridian_gateways::http::HttpProblem;
+use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_raft::long_copy;
 use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 
 use super::request::Parameters;
+use crate::http::body_budget::BodyShare;
 
 /// Largest file, bytes.
-pub(crate) const FILE_BYTES_MAX: usize = 32 << 20;
+const FILE_BYTES_MAX: usize = 32 << 20;
+/// The size as which a row counts in the budget of large bodies, in addition to its text.
+const ROW_BYTES: usize = 128;
+/// The same for all rows of the longest file. The size of a workbook does not tell their number.
+const ROWS_BYTES_MAX: usize = 24 << 20;
+
+/// Reads a file, and takes room for its rows until the share is dropped.
+pub(crate) async fn read(body: Body, scope: &Scope) -> Result<(Bytes, BodyShare), HttpProblem> {
+    let file = read_body(body, FILE_BYTES_MAX).await?;
+    let lines = || {
+        file.iter()
+            .filter(|byte| matches!(byte, b'\n' | b'\r'))
+            .count()
+    };
+    let mut share = BodyShare::new(scope);
+    share.add(match file.starts_with(b"PK\x03\x04") {
+        true => ROWS_BYTES_MAX,
+        false => ROWS_BYTES_MAX.min(ROW_BYTES * long_copy(file.len(), lines)),
+    })?;
+    Ok((file, share))
+}
 
 /// A CSV or XLSX file.
 #[derive(ToSchema)]

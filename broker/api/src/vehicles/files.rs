@@ -9,13 +9,13 @@ use meridian_fleet::vehicles::doubts::ROW_DOUBTS;
 use meridian_fleet::vehicles::file_rows::VEHICLE_FILE;
 use meridian_fleet::vehicles::import::{ImportedVehicles, import_file};
 use meridian_fleet::vehicles::{VehicleError, read};
-use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_gateways::http::HttpProblem;
 
 use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
 use crate::http::request::Parameters;
-use crate::http::table_file::{self, FILE_BYTES_MAX, TableBytes, TableParameters, refusal};
+use crate::http::table_file::{self, TableBytes, TableParameters, refusal};
 
 /// Add or change the vehicles of a CSV or XLSX file, or change nothing.
 ///
@@ -45,7 +45,7 @@ pub(crate) async fn import(
     parameters: Parameters,
     body: Body,
 ) -> Result<Response, HttpProblem> {
-    let body = read_body(body, FILE_BYTES_MAX).await?;
+    let (body, _share) = table_file::read(body, caller.scope()).await?;
     let choices = table_file::choices(&parameters, &VEHICLE_FILE, &ROW_DOUBTS)?;
     let is_trial = parameters.boolean("dry_run")? == Some(true);
     let result = match import_file(&api.node, caller.scope(), body, choices, is_trial).await {

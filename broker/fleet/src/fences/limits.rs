@@ -11,9 +11,9 @@ use super::owners::belongs_to;
 
 /// Largest size of all fences, bytes. A new shard gets them as one log entry, and nodes send each
 /// other at most 64 MiB in one message. The difference is for changes at the same time.
-const ALL_BYTES_MAX: usize = 60 << 20;
+pub const ALL_BYTES_MAX: usize = 60 << 20;
 /// Largest size of the fences of one tenant, bytes, so that no tenant takes the room of all.
-const TENANT_BYTES_MAX: usize = 8 << 20;
+pub const TENANT_BYTES_MAX: usize = 8 << 20;
 
 /// The limit that a change of the fences would exceed.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,6 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use bytes::BytesMut;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use meridian_raft::long_copy;
 pub use problem::{HttpProblem, ProblemDocument};
@@ -65,11 +64,18 @@ async fn read_parts(
     pause_max: Duration,
 ) -> Result<Bytes, HttpProblem> {
     let mut body = Limited::new(body, bytes_max);
-    let mut parts: Vec<Bytes> = Vec::new();
+    // One buffer: a list of parts of one byte each would need many times their size.
+    let mut whole: Vec<u8> = Vec::new();
     loop {
         match tokio::time::timeout(pause_max, body.frame()).await {
             // Trailers are ignored.
-            Ok(Some(Ok(frame))) => parts.extend(frame.into_data().ok()),
+            Ok(Some(Ok(frame))) => {
+                let part = frame.into_data().unwrap_or_default();
+                if whole.len() + part.len() > whole.capacity() {
+                    long_copy(whole.len(), || whole.reserve(part.len()));
+                }
+                whole.extend_from_slice(&part);
+            }
             Ok(Some(Err(error))) if error.is::<LengthLimitError>() => {
                 let detail = format!("the body is larger than {bytes_max} bytes");
                 return Err(HttpProblem::too_large("/", detail));
@@ -85,17 +91,8 @@ async fn read_parts(
             }
         }
     }
-    if let [whole] = &mut parts[..] {
-        return Ok(std::mem::take(whole));
-    }
-    let bytes: usize = parts.iter().map(Bytes::len).sum();
-    Ok(long_copy(bytes, || {
-        let mut whole = BytesMut::with_capacity(bytes);
-        for part in &parts {
-            whole.extend_from_slice(part);
-        }
-        whole.freeze()
-    }))
+    // A retained message would keep the spare room.
+    Ok(long_copy(whole.len(), || whole.into_boxed_slice().into()))
 }
 
 #[cfg(test)]

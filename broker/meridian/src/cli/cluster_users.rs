@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use meridian_auth::{Grant, UserRecord, password};
+use meridian_auth::{Grant, UserRecord};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -35,9 +35,6 @@ pub(super) struct StoredAccounts {
     pub(super) users: StoredCounts,
     pub(super) rules: StoredCounts,
     pub(super) users_in_file: u64,
-    /// Only in the answer to a table.
-    #[serde(default)]
-    short_passwords: Vec<String>,
 }
 
 /// The effect of an import on the records of one kind.
@@ -205,9 +202,6 @@ fn report_import(api: &ApiArgs, answer: &Value, closes_api: bool) -> CommandResu
             counts.changed,
             counts.unchanged
         ),
-    }
-    for name in &stored.short_passwords {
-        print_stderr!("meridian: {}", password::short_warning(&printable(name)));
     }
     if let count @ 1.. = stored.users_in_file {
         print_stderr!(

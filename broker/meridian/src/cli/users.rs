@@ -219,8 +219,9 @@ fn add(
     let hash = password::hash(entered.as_bytes())?;
     let grant = grant.unwrap_or_else(|| users.get(&name).and_then(|known| known.grant.clone()));
     if grant.is_some() && password::is_short(&entered) {
-        print_stderr!("meridian: {}", password::short_warning(&printable(&name)));
+        return Err(password::short_refusal(&printable(&name)));
     }
+    warn_of_mqtt(&name, grant.as_ref());
     users.insert(name, UserRecord { hash, grant });
     write_roles(&place.file, &users, had_roles)
 }
@@ -244,8 +245,20 @@ fn role_of(place: &UserPlace, name: &str, grant: Option<Option<Grant>>) -> Comma
         print(user.grant.as_ref());
         return Ok(());
     };
+    warn_of_mqtt(name, grant.as_ref());
     user.grant = grant;
     write_roles(&place.file, &users, had_roles)
+}
+
+/// A command that changes a file does not know the access rules of the nodes.
+fn warn_of_mqtt(name: &str, grant: Option<&Grant>) {
+    if grant.is_some_and(|grant| grant.regions.names().is_some()) {
+        print_stderr!(
+            "meridian: regions limit only the HTTP API: over MQTT, user {} can use the topics of \
+             all regions unless access rules prevent that",
+            printable(name)
+        );
+    }
 }
 
 fn has_roles(users: &UsersFile) -> bool {
