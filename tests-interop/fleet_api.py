@@ -46,10 +46,10 @@ def running(folder: Path, count: int, more: str = "", program: str = "") -> Iter
 
 
 def call(node: Broker, method: str, path: str, body: Any = None, user: str = "") -> tuple[int, Any]:
-    """Returns the status, and the JSON or the bytes of the answer. A user's password is "secret".
+    """Returns the status, and the JSON or the bytes of the answer. All passwords are "secret-1".
     Repeats a request that the node cannot take yet, as its answer asks."""
     data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-    credentials = base64.b64encode(f"{user}:secret".encode()).decode()
+    credentials = base64.b64encode(f"{user}:secret-1".encode()).decode()
     headers = {"Authorization": f"Basic {credentials}"} if user else {}
     url = f"http://127.0.0.1:{node.http}/api/v1/{path}"
     deadline = time.monotonic() + WAIT_S

@@ -23,7 +23,7 @@ def lead_meta(nodes, number):
 
 def change_everything(node, nodes, name):
     """Makes the changes on `node`, and finds them on all `nodes`."""
-    done(node, "PUT", f"users/{name}", {"password": "secret", "role": "dispatcher"}, ADMIN)
+    done(node, "PUT", f"users/{name}", {"password": "secret-1", "role": "dispatcher"}, ADMIN)
     drive(node, name, 60, user=ADMIN)
     done(node, "PUT", f"vehicles/{name}", {"plate": name}, name)
     device = listening(node, name)

@@ -17,7 +17,7 @@ from paho.mqtt.properties import Properties
 from plain_node import Node, running, until
 
 PROVIDER_TOKEN = "the-token-of-the-provider"
-PASSWORD = "secret"
+PASSWORD = "secret-1"
 NOT_AUTHORIZED = 0x87
 WAIT_S = 120
 

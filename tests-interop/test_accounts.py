@@ -146,9 +146,9 @@ def test_changes_reach_the_clients_and_sessions_of_all_nodes(cluster: list[Node]
     api(one, "PUT", "access-rules/trucks?deny_others=true", rule)
     until(lambda: not anonymous.may_subscribe("news"))
     assert truck.may_subscribe("cmd/truck-1/#") and not truck.may_subscribe("cmd/truck-2/#")
-    api(one, "PUT", "users/ann", {"password": "a", "role": "viewer"}, status=409)
-    api(one, "PUT", "users/ann", {"password": "a", "role": "admin"})
-    ann = session(one, "ann", "a")
+    api(one, "PUT", "users/ann", {"password": "secret-1", "role": "viewer"}, status=409)
+    api(one, "PUT", "users/ann", {"password": "secret-1", "role": "admin"})
+    ann = session(one, "ann", "secret-1")
     api(one, "PUT", "users/truck-1", {"password": "second"}, ann)
     assert truck.is_thrown_out()
 
@@ -235,15 +235,15 @@ def test_the_user_of_the_file_wins_and_the_rules_of_both_count(node: Node) -> No
 
 def test_files_are_imported_and_a_mistake_changes_nothing(node: Node) -> None:
     meridian(node, "user", "add", "old", "--role", "viewer", "--region", "hel",
-             "--file", "old.toml", typed="kept\n")
+             "--file", "old.toml", typed="kept as is\n")
     assert "1 added" in meridian(node, "user", "import", "old.toml", token=ADMIN).stdout
-    assert code(node, "old", "kept") == 0
+    assert code(node, "old", "kept as is") == 0
     listed = meridian(node, "user", "list", "--roles", "--cluster", token=ADMIN).stdout
     assert "old\tviewer of hel\n" in listed
     for topic, result in ("a", "1 added, 0 unchanged, 0"), ("b", "1 added, 0 unchanged, 1"):
         (node.folder / "rules.toml").write_text(f'[[rule]]\nsubscribe = ["{topic}"]\n')
         assert result in meridian(node, "acl", "import", "rules.toml", token=ADMIN).stdout
-    with closing(connected(node, "old", "kept")) as client:
+    with closing(connected(node, "old", "kept as is")) as client:
         assert client.may_subscribe("b") and not client.may_subscribe("a")
 
     good = {"name": "new", "password_hash": foreign_hash("x")}

@@ -160,11 +160,11 @@ class BucketWithoutListing(http.server.BaseHTTPRequestHandler):
 
 
 def test_a_refusal_of_the_bucket_names_the_right_that_the_key_lacks(tmp_path):
-    (tmp_path / "secret").write_text("secret")
+    (tmp_path / "secret-1").write_text("secret-1")
     with http.server.HTTPServer(("127.0.0.1", 0), BucketWithoutListing) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         refused = run("backup", "list", "s3://fleet/backups", "--access-key-id", "id",
-                      "--secret-access-key-file", tmp_path / "secret",
+                      "--secret-access-key-file", tmp_path / "secret-1",
                       "--endpoint", f"http://127.0.0.1:{server.server_port}")
         server.shutdown()
     assert "AccessDenied" in refused.stderr and "s3:ListBucket" in refused.stderr

@@ -104,7 +104,7 @@ def nodes(tmp_path_factory, provider, directory):
         node = configure(tmp_path_factory.mktemp("node"))
         for command in [["add", "local"], ["role", "local", "viewer"]]:
             subprocess.run([os.environ["MERIDIAN_BIN"], "user", *command, "--file", "users.toml"],
-                           cwd=node.folder, input=b"secret\n", check=True, capture_output=True)
+                           cwd=node.folder, input=b"secret-1\n", check=True, capture_output=True)
         file = node.folder / "meridian.toml"
         file.write_text(file.read_text().replace("[node]", f"[node]\nid = {number}"))
         add(node, f'[cluster]\nname = "test"\nbind = "{seed}"\nseeds = {json.dumps(seeds)}\n'
@@ -203,7 +203,7 @@ def test_the_directory_proves_the_form_basic_and_the_commands(nodes):
                       "unknown:x", ":x", "local:local-password"):
             status, problem = ask(node, "session", basic=wrong)
             assert (status, problem["detail"]) == (401, WRONG), wrong
-        assert rights(ask(node, "session", basic="local:secret")) == ("local", "viewer", None)
+        assert rights(ask(node, "session", basic="local:secret-1")) == ("local", "viewer", None)
         assert "ann-password" not in (node.folder / "log").read_text()
     environment = os.environ | {"MERIDIAN_API": f"http://127.0.0.1:{nodes[0].http}",
                                 "MERIDIAN_PASSWORD": "bob-password"}
@@ -232,7 +232,7 @@ def test_a_session_follows_the_directory(nodes, directory):
         status, problem = ask(nodes[0], "session", credentials)
         assert status == 503 and "sign in as a local user" in problem["detail"]
         assert directory.url in problems(nodes[0])
-        assert ask(nodes[0], "session", basic="local:secret")[0] == 200
+        assert ask(nodes[0], "session", basic="local:secret-1")[0] == 200
     finally:
         directory.start()
     on_all(nodes, token, 200)

@@ -31,7 +31,7 @@ def node(tmp_path_factory):
                        ("oulu", ["dispatcher", "--region", "oulu"]), ("viewer", ["viewer"])]:
         for command in [["add", name], ["role", name, *role]]:
             subprocess.run([os.environ["MERIDIAN_BIN"], "user", *command, "--file", "users.toml"],
-                           cwd=folder, input=b"secret\n", check=True, capture_output=True)
+                           cwd=folder, input=b"secret-1\n", check=True, capture_output=True)
     (folder / "streets.pmtiles").write_bytes(file_of_streets())
     with running(folder, f"""
 [auth]
@@ -45,7 +45,7 @@ map = "streets.pmtiles"
 
 
 def session(node, name):
-    credentials = {"username": name, "password": "secret"}
+    credentials = {"username": name, "password": "secret-1"}
     return node.call("POST", "/api/v1/session", credentials)[1]["token"]
 
 
@@ -239,7 +239,7 @@ def test_a_dispatcher_makes_a_link_and_a_customer_follows_it_on_a_phone(node, op
     node.report("van-7", (300, 62.97, 25), token=ADMIN)
     page = open_page(f"{node.url}/#/fleet/van-7", permissions=["clipboard-read", "clipboard-write"])
     page.get_by_label("User name").fill("hel")
-    page.get_by_label("Password").fill("secret")
+    page.get_by_label("Password").fill("secret-1")
     page.get_by_role("button", name="Sign in").click()
     page.get_by_role("button", name="Link for a customer").click()
     page.get_by_label("Title that the customer sees").fill("Order <b>7</b>")

@@ -528,7 +528,7 @@ def test_another_user_does_not_go_on_with_the_data_of_the_first_one(tmp_path, op
     for name, role in [("ann", "admin"), ("bob", "viewer")]:
         for command in [["add", name], ["role", name, role]]:
             subprocess.run([os.environ["MERIDIAN_BIN"], "user", *command, "--file", "users.toml"],
-                           cwd=tmp_path, input=b"secret\n", check=True, capture_output=True)
+                           cwd=tmp_path, input=b"secret-1\n", check=True, capture_output=True)
     broker = Broker(tmp_path, *(free_port() for _ in range(5)))
     (tmp_path / "meridian.toml").write_text(f"""
 [node]
@@ -543,7 +543,7 @@ users_file = "users.toml"
 
     def sign_in(page, name):
         page.get_by_label("User name").fill(name)
-        page.get_by_label("Password").fill("secret")
+        page.get_by_label("Password").fill("secret-1")
         page.get_by_role("button", name="Sign in").click()
         expect(page.get_by_text(name, exact=True)).to_be_visible()
 

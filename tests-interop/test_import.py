@@ -417,15 +417,15 @@ def test_vernemq_is_imported_and_gives_no_user_the_role_of_its_namesake(node, tm
     assert rights(node.tcp, "ann", "one", topics) == ({"own/ann", "desk/a"}, {"news", "desk/a"})
     assert rights(node.tcp, "bob", "two", topics) == ({"own/bob"}, {"news"})
 
-    done(node, "PUT", "users/admin", {"password": "secret", "role": "admin"})
+    done(node, "PUT", "users/admin", {"password": "secret-1", "role": "admin"})
     passwd.write_text(line("ann", "new") + line("admin", "old"))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("MERIDIAN_PASSWORD", "secret")
+        patch.setenv("MERIDIAN_PASSWORD", "secret-1")
         report = imported(node, "vernemq", "--passwd", passwd, "--replace-passwords",
                           "--api-user", "admin")
     assert places(report, "left_out", "role") == ["vmq.passwd:2"]
     assert connects(node.tcp, "ann", "new") and not connects(node.tcp, "ann", "one")
-    assert connects(node.tcp, "admin", "secret") and not connects(node.tcp, "admin", "old")
+    assert connects(node.tcp, "admin", "secret-1") and not connects(node.tcp, "admin", "old")
 
 
 def test_an_import_does_not_silently_share_rights_with_the_clients_of_the_cluster(tmp_path):

@@ -179,10 +179,10 @@ def test_a_command_that_a_second_client_has_got_is_not_withdrawn(node: Broker) -
 
 def test_the_provider_reaches_and_counts_tenants_only_in_named_regions(own_broker: Broker) -> None:
     node = own_broker
-    done(node, "PUT", "users/root", {"password": "secret", "role": "admin"})
+    done(node, "PUT", "users/root", {"password": "secret-1", "role": "admin"})
     done(node, "PUT", "tenants/zeta", {"regions": ["zeta:hel"]}, "root")
     both = {"regions": ["hel", "zeta:hel"]}
-    done(node, "PUT", "users/desk", {"password": "secret", "role": "dispatcher"} | both, "root")
+    done(node, "PUT", "users/desk", {"password": "secret-1", "role": "dispatcher"} | both, "root")
     for device, region in ("own", "hel"), ("theirs", "zeta:hel"):
         drive(node, device, 60, region=region, user="root")
         done(node, "PUT", f"vehicles/{device}?region={region}",

@@ -183,7 +183,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 def job_command(node: Broker, *arguments: str) -> str:
     api = ["--api", f"127.0.0.1:{node.http}", "--api-user", "hel"]
     return subprocess.check_output([os.environ["MERIDIAN_BIN"], "job", *arguments, *api], text=True,
-                                   env=os.environ | {"MERIDIAN_PASSWORD": "secret"})
+                                   env=os.environ | {"MERIDIAN_PASSWORD": "secret-1"})
 
 
 def test_a_job_follows_its_group_until_it_is_cancelled(node: Broker) -> None:

@@ -209,7 +209,7 @@ def test_reads_are_equal_and_show_no_other_tenant(cluster: Cluster) -> None:
         _, track = same_result(cluster, fleet, "GET", "devices/rover/track")
         assert [one["region"].split(":")[1] for one in track["data"]] == ["hel", "oulu"]
     otter.api.done("PUT", "users/ann@otter",
-                   {"password": "secret", "role": "viewer", "regions": ["otter:oulu"]})
+                   {"password": "secret-1", "role": "viewer", "regions": ["otter:oulu"]})
     viewer = sign_in(otter.api.node, "ann@otter")
     for path in "devices", f"positions?{BOX}", "positions?near=25,60":
         assert [one["device"] for one in viewer.get(path)["data"]] == ["rover"]

@@ -244,7 +244,7 @@ def call_for_notifications(api):
 
 
 def call_for_accounts(api):
-    api("putUser", "ann", body={"password": "a", "role": "viewer", "regions": ["hel"]})
+    api("putUser", "ann", body={"password": "secret-1", "role": "viewer", "regions": ["hel"]})
     assert api("getUser", "ann")["regions"] == ["hel"]
     # A rule about topics would forbid those of the other calls.
     rule = {"effect": "bind", "users": ["ann"], "clients": ["ann-*"]}

@@ -186,8 +186,8 @@ def test_earlier_descriptions_stay_in_their_region(own_broker: Broker) -> None:
         done(node, "PUT", path, {"driver": driver})
     (first,) = get(node, f"{path}/earlier")["data"]
     drive(node, "mover", 60.01, region="tku")
-    done(node, "PUT", "users/root", {"password": "secret", "role": "admin"})
-    desk = {"password": "secret", "role": "dispatcher", "regions": ["tku"]}
+    done(node, "PUT", "users/root", {"password": "secret-1", "role": "admin"})
+    desk = {"password": "secret-1", "role": "dispatcher", "regions": ["tku"]}
     done(node, "PUT", "users/desk", desk, "root")
     done(node, "PUT", path, {"driver": "Driver 3"}, "desk")
     assert drivers("desk") == ["Driver 2"]

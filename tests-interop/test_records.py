@@ -13,10 +13,11 @@ ADMIN = "admin"
 
 def add_users(nodes):
     """Adds an admin, and returns the name of one dispatcher for each node."""
-    done(nodes[0], "PUT", f"users/{ADMIN}", {"password": "secret", "role": "admin"})
+    done(nodes[0], "PUT", f"users/{ADMIN}", {"password": "secret-1", "role": "admin"})
     users = [f"desk-{number}" for number in range(len(nodes))]
     for node, user in zip(nodes, users, strict=True):
-        done(nodes[0], "PUT", f"users/{user}", {"password": "secret", "role": "dispatcher"}, ADMIN)
+        dispatcher = {"password": "secret-1", "role": "dispatcher"}
+        done(nodes[0], "PUT", f"users/{user}", dispatcher, ADMIN)
         until(lambda node=node, user=user: call(node, "GET", "session", user=user)[1].get("user"))
     return users
 

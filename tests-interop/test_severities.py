@@ -72,7 +72,7 @@ def test_a_choice_that_could_never_apply_is_refused(node, choices):
 
 def test_each_company_has_its_own_severities_and_critical_alerts_also_after_a_kill(tmp_path):
     with running(tmp_path, 1) as [node]:
-        admin = {"password": "secret", "role": "admin"}
+        admin = {"password": "secret-1", "role": "admin"}
         done(node, "PUT", "users/root", admin)
         for tenant in ("acme", "zeta"):
             done(node, "PUT", f"tenants/{tenant}", {"regions": [f"{tenant}:hel"]}, "root")

@@ -19,8 +19,8 @@ from tenant_fleet import (
     sign_in,
 )
 
-# The MD5 hash of `secret`, which costs no time.
-HASH = "$md5$prefix$$Xr4ilOzQ4PCOq3aQ0qbuaQ=="
+# The MD5 hash of `secret-1`, which costs no time.
+HASH = "$md5$prefix$$WSbtEEk+YTE3II4dU2DY8w=="
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ VAN = {"name": "Müller’s van", "plate": "ABC-123", "group": "North", "driver"
 
 
 def meridian(node: Broker, *arguments: str) -> None:
-    subprocess.run([os.environ["MERIDIAN_BIN"], *arguments], cwd=node.folder, input=b"secret\n",
+    subprocess.run([os.environ["MERIDIAN_BIN"], *arguments], cwd=node.folder, input=b"secret-1\n",
                    check=True)
 
 
