@@ -91,7 +91,7 @@ pub(crate) fn guarded() -> Routes {
         "operate": operate::access_check::check, operate::activity::show;
         "operate": sinks::list, sinks::pause, sinks::resume, sinks::test;
         "operate": sinks::replay, sinks::stop_replay;
-        "operate": backup::schedule, backup::create, backup::stored;
+        "operate": backup::schedule, backup::create, backup::stored, backup::archive::give_up;
         "operate": publish::publish, operate::config, operate::reload, audit::list;
         "accounts": accounts::users::list, accounts::users::get, accounts::users::put;
         "accounts": accounts::users::remove, accounts::import::import;

@@ -149,6 +149,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("put",    "/api/v1/backup", ADMIN, "backup.note", PROVIDER),
     ("get",    "/api/v1/scrub", OPERATOR, "", PROVIDER),
     ("post",   "/api/v1/scrub", ADMIN, "device.scrub", PROVIDER),
+    ("post",   "/api/v1/backup/give-up", ADMIN, "backup.give_up", PROVIDER),
     ("post",   "/api/v1/reload", OPERATOR, "files.reload", PROVIDER),
     ("get",    "/api/v1/audit", OPERATOR, "", ALL),
     ("get",    "/api/v1/users", ADMIN, "", ALL),
