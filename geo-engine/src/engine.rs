@@ -244,6 +244,25 @@ impl GeoEngine {
         parts.is_some_and(|parts| parts.contains(part))
     }
 
+    /// Number of the fixes that a device lacks up to the end of a slice of a large message; `None`
+    /// if it has no slice of that part.
+    #[must_use]
+    pub fn missing_up_to(&self, device: &str, slice: u64) -> Option<usize> {
+        let parts = self.devices.get(device)?.device.parts.as_ref()?;
+        parts.missing_up_to(slice)
+    }
+
+    /// Records that the fixes of a slice were applied.
+    pub fn receive_slice(&mut self, device: &str, slice: u64) {
+        if let Some(tracked) = self.devices.get_mut(device) {
+            tracked
+                .device
+                .parts
+                .get_or_insert_default()
+                .add_slice(slice);
+        }
+    }
+
     /// Records that the fixes of a message were applied. `part` identifies the message if it is a
     /// part of a large one.
     pub fn receive(&mut self, device: &str, part: Option<u64>) {

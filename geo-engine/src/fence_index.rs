@@ -1,21 +1,27 @@
 //! Finds the few fences that matter at a place.
 //!
 //! `fix ─► **fence index** ─► visits`. An index is immutable. It belongs to one revision of the
-//! fences, and the shards of a node share it. An R-tree holds the boxes of all parts (polygons of a
+//! fences, and the shards of a node share it. R-trees hold the boxes of all parts (polygons of a
 //! multipolygon, stretches of a corridor), so a lookup costs the same among 100 fences and among
 //! 100,000.
 
+#[cfg(test)]
+mod tests;
+mod trees;
+
 use std::sync::Arc;
 
-use rstar::{RTree, RTreeObject};
-
-use crate::bounds::{self, Bounds};
+use self::trees::FenceTrees;
+use crate::bounds;
 use crate::coordinate::Coordinate;
 use crate::distance::Surroundings;
 use crate::fence::{Fence, FencePart};
 
 /// Limit of fences that contain one place; the first by id count.
 pub const FENCES_PER_PLACE_MAX: usize = 256;
+
+/// The work for a position or an alert. The unit is the comparison of a place with a fence.
+pub const EVENT_WORK: usize = 16;
 
 /// Limit of parts near a place. With more, no safe radius is computed there, and each fix is
 /// evaluated.
@@ -34,26 +40,11 @@ const MARGIN_M: f64 = 0.05;
 pub struct FenceIndex {
     /// Sorted by id.
     fences: Vec<Arc<Fence>>,
-    parts: RTree<PartBox>,
+    parts: FenceTrees,
     has_speed_limits: bool,
     /// Greatest `crossed_within_m` of all fences; 0 if no fence has one.
     longest_way_m: f64,
     has_schedules: bool,
-}
-
-#[derive(Debug)]
-struct PartBox {
-    bounds: Bounds,
-    fence: u32,
-    part: u32,
-}
-
-impl RTreeObject for PartBox {
-    type Envelope = Bounds;
-
-    fn envelope(&self) -> Bounds {
-        self.bounds
-    }
 }
 
 /// The fences that contain a place.
@@ -72,17 +63,6 @@ impl FenceIndex {
         fences.reverse();
         fences.sort_by(|a, b| a.id.cmp(&b.id));
         fences.dedup_by(|a, b| a.id == b.id);
-        let mut boxes = Vec::new();
-        for (fence, index) in fences.iter().zip(0u32..) {
-            for (part, number) in fence.parts.iter().zip(0u32..) {
-                let bounds = part.bounds(fence.hysteresis_m);
-                boxes.extend(bounds.map(|bounds| PartBox {
-                    bounds,
-                    fence: index,
-                    part: number,
-                }));
-            }
-        }
         let has_speed_limits = fences.iter().any(|fence| fence.speed_limit_mps.is_some());
         let ways = fences.iter().filter_map(|fence| fence.crossed_within_m);
         let longest_way_m = ways.fold(0.0, f64::max);
@@ -90,8 +70,8 @@ impl FenceIndex {
         FenceIndex {
             longest_way_m,
             has_schedules,
+            parts: FenceTrees::new(&fences),
             fences,
-            parts: RTree::bulk_load(boxes),
             has_speed_limits,
         }
     }
@@ -126,22 +106,65 @@ impl FenceIndex {
     /// All fences with `at` inside or on their boundary.
     #[must_use]
     pub fn containing(&self, at: Coordinate) -> Containing<'_> {
-        self.containing_where(at, |_| true)
+        self.containing_among(self.parts_at(None, at), at, |_| true)
     }
 
-    /// Like [`FenceIndex::containing`], for the fences that pass `concerns`.
+    /// Like [`FenceIndex::containing`], for the fences that pass `concerns`. Only fences that apply
+    /// in `region` may pass.
     pub fn containing_where(
         &self,
+        region: &str,
         at: Coordinate,
         concerns: impl Fn(&Fence) -> bool,
     ) -> Containing<'_> {
-        let mut near: Vec<(u32, u32)> = Vec::new();
+        self.containing_among(self.parts_at(Some(region), at), at, concerns)
+    }
+
+    /// Estimates the work for each fix of a device on a way, in the unit of [`EVENT_WORK`]. The
+    /// first fix counts as entering all its fences.
+    pub fn work_along(
+        &self,
+        region: &str,
+        device: &str,
+        way: impl Iterator<Item = Coordinate>,
+    ) -> impl Iterator<Item = usize> {
+        let (mut last, mut before) = (None, Vec::<&Arc<Fence>>::new());
+        way.map(move |at| {
+            let near = self.parts_at(Some(region), at);
+            let compared = near.len();
+            let inside = self
+                .containing_among(near, at, |fence| fence.concerns(region, device))
+                .fences;
+            let was_inside =
+                |fence: &Fence| before.binary_search_by(|one| one.id.cmp(&fence.id)).is_ok();
+            let kept = inside.iter().filter(|fence| was_inside(fence)).count();
+            let from = last.replace(at).filter(|_| self.longest_way_m > 0.0);
+            let passed = from
+                .into_iter()
+                .flat_map(|from| self.along(region, from, at));
+            let passed = passed.map(|(fence, _)| fence.crossed_within_m.map_or(1, |_| EVENT_WORK));
+            let alerts = before.len() + inside.len() - 2 * kept;
+            before = inside;
+            (1 + alerts) * EVENT_WORK + compared + passed.sum::<usize>()
+        })
+    }
+
+    /// The indexes of fence and part for the boxes that contain `at`.
+    pub(crate) fn parts_at(&self, region: Option<&str>, at: Coordinate) -> Vec<(u32, u32)> {
+        let mut near = Vec::new();
         for name in [Some(at), at.across_antimeridian()].into_iter().flatten() {
-            let found = self
-                .parts
-                .locate_in_envelope_intersecting(&bounds::of_point(name));
-            near.extend(found.map(|part| (part.fence, part.part)));
+            let found = self.parts.meeting(region, bounds::of_point(name));
+            found.for_each(|part| near.push(part));
         }
+        near
+    }
+
+    fn containing_among(
+        &self,
+        mut near: Vec<(u32, u32)>,
+        at: Coordinate,
+        concerns: impl Fn(&Fence) -> bool,
+    ) -> Containing<'_> {
         near.sort_unstable();
         near.dedup();
         let mut containing = Containing::default();
@@ -166,12 +189,14 @@ impl FenceIndex {
     /// most `max_m`.
     #[must_use]
     pub fn safe_radius_m(&self, at: Coordinate, max_m: f64) -> f64 {
-        self.safe_radius_where(at, max_m, |_| true)
+        self.safe_radius_where(None, at, max_m, |_| true)
     }
 
-    /// Like [`FenceIndex::safe_radius_m`], for the fences that pass `concerns`.
-    pub fn safe_radius_where(
+    /// Like [`FenceIndex::safe_radius_m`], for the fences that pass `concerns`. With a region, only
+    /// fences that apply there may pass.
+    pub(crate) fn safe_radius_where(
         &self,
+        region: Option<&str>,
         at: Coordinate,
         max_m: f64,
         concerns: impl Fn(&Fence) -> bool,
@@ -182,8 +207,8 @@ impl FenceIndex {
         let mut safe_m = max_m.min(to_pole_m - MARGIN_M);
         let mut near: Vec<(u32, u32)> = Vec::new();
         for bounds in bounds::around(at, at, max_m) {
-            for part in self.parts.locate_in_envelope_intersecting(&bounds) {
-                near.push((part.fence, part.part));
+            for part in self.parts.meeting(region, bounds) {
+                near.push(part);
                 if near.len() > PARTS_NEAR_MAX {
                     return 0.0;
                 }
@@ -219,19 +244,16 @@ impl FenceIndex {
         safe_m.max(0.0)
     }
 
-    /// The parts of fences whose boxes meet the box of the line from `a` to `b`.
+    /// The parts of fences whose boxes meet the box of the line from `a` to `b`, for a device in
+    /// `region`.
     pub(crate) fn along(
         &self,
+        region: &str,
         a: Coordinate,
         b: Coordinate,
     ) -> impl Iterator<Item = (&Arc<Fence>, &FencePart)> {
         let boxes = bounds::around(a, b, 0.0);
-        let near = boxes.flat_map(|bounds| {
-            let found = self.parts.locate_in_envelope_intersecting(&bounds);
-            found
-                .map(|part| (part.fence, part.part))
-                .collect::<Vec<_>>()
-        });
+        let near = boxes.flat_map(move |bounds| self.parts.meeting(Some(region), bounds));
         near.filter_map(|(fence, part)| {
             let fence = self.fences.get(fence as usize)?;
             Some((fence, fence.parts.get(part as usize)?))
@@ -242,11 +264,15 @@ impl FenceIndex {
     /// among the fences that pass `concerns`.
     pub(crate) fn next_change_ms(
         &self,
+        region: &str,
         at: Coordinate,
         ts_ms: i64,
         concerns: impl Fn(&Fence) -> bool,
     ) -> i64 {
-        let around = self.containing_where(at, concerns).fences.into_iter();
+        let around = self
+            .containing_where(region, at, concerns)
+            .fences
+            .into_iter();
         let schedules = around.filter_map(|fence| fence.schedule.as_ref());
         let changes = schedules.map(|schedule| schedule.next_change_ms(ts_ms));
         changes.min().unwrap_or(i64::MAX)

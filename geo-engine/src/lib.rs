@@ -29,6 +29,7 @@ mod fence_error_text;
 mod fence_file;
 mod fence_index;
 mod fence_list;
+mod fence_overlap;
 mod fence_properties;
 mod fence_warnings;
 mod fence_zones;
@@ -39,6 +40,7 @@ mod group_members;
 mod halt;
 mod json_members;
 mod json_parts;
+mod key_selection;
 mod kml;
 mod kml_placemarks;
 mod motor;
@@ -83,8 +85,9 @@ pub use fence_file::{
     change_features, check_coordinate_system, convert_feature, decode_fence_file, read_fence_file,
     with_ids_from,
 };
-pub use fence_index::{Containing, FENCES_PER_PLACE_MAX, FenceIndex};
+pub use fence_index::{Containing, EVENT_WORK, FENCES_PER_PLACE_MAX, FenceIndex};
 pub use fence_list::{WrongFeature, check_feature_size, read_features};
+pub use fence_overlap::{FenceOverlap, deepest_overlap};
 pub use fence_properties::extended_properties;
 pub use fence_warnings::fence_warnings;
 pub use fence_zones::{add_offsets, with_offsets};
@@ -94,11 +97,13 @@ pub use glob::matches as glob_matches;
 pub use group_members::{GROUP_MEMBERS, GroupMembers};
 pub use json_members::JsonMembers;
 pub use json_parts::{json_entries, json_items, json_tree_bytes};
+pub use key_selection::KeySelection;
 pub use kml::{is_kml, kml_features};
 pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRules};
 pub use polygon::Polygon;
 pub use position_cache::{Area, AreaPage, Located, PositionCache};
 pub use presence::{FixConnection, PresenceRules, PresenceStatus};
+pub use received_parts::PART_FIXES_MAX;
 pub use receiver::is_standing;
 pub use remembered::{IdPage, PAGES_MAX, alarm_id, position_id};
 pub use ring::{

@@ -39,7 +39,7 @@ pub(crate) fn passed<'a>(
     let mut passed = Vec::new();
     for (a, b) in shorter_way(from, fix.at) {
         let near = index
-            .along(a, b)
+            .along(subject.region, a, b)
             .filter(|(fence, _)| is_short_enough(fence));
         passed.extend(
             near.filter(|(_, part)| meets(part, a, b))

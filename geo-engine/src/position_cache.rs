@@ -16,11 +16,14 @@ use crate::coordinate::{Coordinate, UNITS_PER_DEGREE};
 use crate::distance::{EARTH_RADIUS_M, distance_m};
 use crate::fence::Fence;
 use crate::fix::Fix;
+use crate::key_selection::KeySelection;
 use crate::places::{Places, unit_vector};
 
 /// Limit of devices that are searched by place. With more of them in an area, the search goes by
 /// name, so that the cost depends on the size of the page.
 const BY_PLACE_MAX: usize = 2000;
+/// Up to so many devices of a tenant are compared one by one in a search for the nearest ones.
+const ONE_BY_ONE_MAX: usize = 256;
 /// Edge of the cells of [`Places`], in metres: a device reports several times before it leaves one.
 const CELL_M: f64 = 1000.0;
 /// Margin of boxes in space, in earth radii, for rounding errors.
@@ -255,6 +258,15 @@ impl PositionCache {
             .collect()
     }
 
+    /// The selected keys after `after`, sorted.
+    pub fn keys_among(&self, keys: &KeySelection, after: &str) -> impl Iterator<Item = &Arc<str>> {
+        let selected = keys.walk(after, |from| {
+            let names = self.names.range::<str, _>((from, Bound::Unbounded));
+            names.map(|name| (name, ()))
+        });
+        selected.map(|(name, ())| name)
+    }
+
     /// The last position of `device`.
     #[must_use]
     pub fn get(&self, device: &str) -> Option<Located> {
@@ -272,12 +284,40 @@ impl PositionCache {
     /// The devices within `radius_m` of `at`, nearest first, and at most `max` of them.
     #[must_use]
     pub fn within(&self, at: Coordinate, radius_m: f64, max: usize) -> Vec<Located> {
-        let found = self.places.nearest(at, radius_m, max).into_iter();
-        let found = found.map(|(distance_m, device)| {
-            let entry = self.entries.get(device).expect("each place has devices");
-            located(device, entry, Some(distance_m))
-        });
-        found.collect()
+        self.within_among(&KeySelection::ALL, at, radius_m, max)
+    }
+
+    /// Like [`PositionCache::within`], among the selected keys. The search by place goes on only
+    /// while it is cheaper than a look at each of these keys.
+    #[must_use]
+    pub fn within_among(
+        &self,
+        keys: &KeySelection,
+        at: Coordinate,
+        radius_m: f64,
+        max: usize,
+    ) -> Vec<Located> {
+        let mut count = max;
+        let found = loop {
+            let own = || self.keys_among(keys, "");
+            if !keys.has_all() && own().nth(count.max(ONE_BY_ONE_MAX)).is_none() {
+                let all = own().map(|key| (distance_m(at, self.entries[key].fix.at), key));
+                let mut found = Vec::from_iter(all.filter(|(away_m, _)| *away_m <= radius_m));
+                found.sort_by(|a, b| a.0.total_cmp(&b.0));
+                break found;
+            }
+            let mut found = self.places.nearest(at, radius_m, count);
+            let are_all = found.len() < count;
+            found.retain(|(_, key)| keys.has(key));
+            if are_all || found.len() >= max {
+                break found;
+            }
+            count = count.saturating_mul(4);
+        };
+        let first = found.into_iter().take(max);
+        first
+            .map(|(away_m, key)| located(key, &self.entries[key], Some(away_m)))
+            .collect()
     }
 
     /// The first `max` devices by name that pass `counts`, and are within `radius_m` of `at` but
@@ -310,11 +350,27 @@ impl PositionCache {
     /// Up to `limit` devices of `area` with names after `after`. Examines at most `visits` names.
     #[must_use]
     pub fn page(&self, area: Area<'_>, after: &str, limit: usize, visits: usize) -> AreaPage {
+        self.page_among(&KeySelection::ALL, area, after, limit, visits)
+    }
+
+    /// Like [`PositionCache::page`], among the selected keys.
+    #[must_use]
+    pub fn page_among(
+        &self,
+        keys: &KeySelection,
+        area: Area<'_>,
+        after: &str,
+        limit: usize,
+        visits: usize,
+    ) -> AreaPage {
         let few = self.few(area.boxes(0.0).into_iter());
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         match &few {
-            Some(few) => self.pick(area, few.range::<str, _>(behind), limit, usize::MAX),
-            None => self.pick(area, self.names.range::<str, _>(behind), limit, visits),
+            Some(few) => {
+                let own = few.range::<str, _>(behind).filter(|key| keys.has(key));
+                self.pick(area, own, limit, usize::MAX)
+            }
+            None => self.pick(area, self.keys_among(keys, after), limit, visits),
         }
     }
 
@@ -433,6 +489,33 @@ mod tests {
 
     fn put(cache: &mut PositionCache, number: usize, at: Coordinate) {
         cache.put(&format!("d{number:05}"), "r", &Fix::new(1, at));
+    }
+
+    #[test]
+    fn a_tenant_finds_its_devices_without_visiting_those_of_a_larger_one() {
+        let mut cache = PositionCache::default();
+        for (tenant, count, lat) in [
+            ("acme", 3000, 60.0),
+            ("bolt", 300, 60.01),
+            ("zeta", 2, 61.0),
+        ] {
+            for number in 0..count {
+                let fix = Fix::new(1, at(lat + f64::from(number / 2) / 1e4, 25.0));
+                cache.put(&format!("{tenant}/{number}"), "r", &fix);
+            }
+        }
+        for tenant in ["acme", "bolt", "zeta"] {
+            let (keys, center) = (KeySelection::new([tenant], false), at(60.0, 25.0));
+            let all = cache.nearest(center, usize::MAX).into_iter();
+            let expected = all.filter(|one| keys.has(&one.device)).take(5);
+            assert!(
+                expected.eq(cache.within_among(&keys, center, 1e6, 5)),
+                "{tenant}"
+            );
+        }
+        let (zeta, visits) = (KeySelection::new(["zeta"], false), 3);
+        let page = cache.page_among(&zeta, Area::Box([24.0, 59.0, 26.0, 62.0]), "", 10, visits);
+        assert_eq!((page.found.len(), page.more_after), (2, None));
     }
 
     #[test]

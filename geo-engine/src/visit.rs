@@ -127,7 +127,8 @@ pub(crate) fn advance(
     alerts: &mut Vec<AlertFacts>,
 ) {
     let fix = arrival.fix;
-    let containing = index.containing_where(fix.at, |fence| subject.is_concern_of(fence));
+    let containing =
+        index.containing_where(subject.region, fix.at, |fence| subject.is_concern_of(fence));
     let mut before = std::mem::take(visits).into_iter().peekable();
     let mut inside = containing.fences.into_iter().peekable();
     loop {
@@ -419,7 +420,9 @@ fn hours_due_ms(index: &FenceIndex, subject: VisitDevice<'_>, visits: &[Visit], 
     if !index.has_schedules() {
         return i64::MAX;
     }
-    let change_ms = index.next_change_ms(last.at, last.ts_ms, |fence| subject.is_named_by(fence));
+    let change_ms = index.next_change_ms(subject.region, last.at, last.ts_ms, |fence| {
+        subject.is_named_by(fence)
+    });
     change_ms.min(hours_end_ms(index, visits, last.ts_ms))
 }
 
@@ -487,7 +490,8 @@ pub(crate) fn are_settled_at(
     visits: &[Visit],
     at: Coordinate,
 ) -> bool {
-    let containing = index.containing_where(at, |fence| subject.is_concern_of(fence));
+    let containing =
+        index.containing_where(subject.region, at, |fence| subject.is_concern_of(fence));
     let mut inside = containing.fences.iter().peekable();
     let held = visits.iter().all(|visit| {
         if inside.next_if(|fence| fence.id == visit.fence).is_some() {

@@ -14,7 +14,7 @@ use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::broker::{Broker, count_refused};
 use meridian_core::decision::PublicationRefusal;
-use meridian_core::router::{Owner, RoutedMessage};
+use meridian_core::router::{Owner, RoutedMessage, text};
 use meridian_core::tenants::ClientTenant;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
@@ -101,6 +101,10 @@ async fn require_own_devices(
     let states = DeviceStates::read(node, scope, &keys).await?;
     for ((region, device), key) in devices.into_iter().zip(&keys) {
         // Until its first position, a device is in the region of its description.
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a hidden vehicle must refuse the position"
+        )]
         let vehicle = node
             .vehicles()
             .of(region, device)
@@ -123,20 +127,32 @@ async fn require_own_devices(
 async fn publish_for(
     broker: &Broker,
     caller: &Caller,
-    message: RoutedMessage,
+    mut message: RoutedMessage,
 ) -> Result<(), HttpProblem> {
     let join = |tenant| (broker.tenant_rates).join(Arc::clone(tenant), &broker.tenant_usage);
     let of_caller = caller.scope().tenant().map(join);
     let mut _reserved = None;
     if let Some(of_caller) = &of_caller {
-        take_limits(broker, of_caller, &message.topic).await?;
+        take_limits(broker, of_caller, &message).await?;
+        if message.retain {
+            message.owner = Owner {
+                user: caller.scope().user().and_then(text),
+                // The role of the caller has allowed it, so no access rule may purge it.
+                has_rules: true,
+            };
+        }
         let reserved = broker.retained_quota.reserve(&message, &broker.shards);
         let reserved = reserved.await.map_err(|error| {
             without_internals(caller, HttpProblem::unavailable(error.to_string()))
         })?;
         _reserved = reserved.map_err(|_| {
             count_refused(PublicationRefusal::OverQuota);
-            HttpProblem::too_many("the node has no room for further retained messages")
+            HttpProblem::too_many(match broker.memory.is_short() {
+                true => "the node has no room for further retained messages",
+                false => {
+                    "you have reached limits.max_retained_per_user: clear some of your messages"
+                }
+            })
         })?;
     }
     let bytes = message.payload.len();
@@ -149,11 +165,11 @@ async fn publish_for(
     Ok(())
 }
 
-/// Counts a message to `topic` against the limits of a tenant, or refuses it.
+/// Counts a message against the limits of a tenant, or refuses it.
 async fn take_limits(
     broker: &Broker,
     of_caller: &ClientTenant,
-    topic: &TopicName,
+    message: &RoutedMessage,
 ) -> Result<(), HttpProblem> {
     let name = &of_caller.tenant.name;
     if let Some(ready) = of_caller.ready() {
@@ -161,7 +177,9 @@ async fn take_limits(
         let wait = ready.saturating_duration_since(runtime::now());
         return Err(HttpProblem::too_many(detail).retry_after(wait));
     }
-    let is_admitted = broker.admits_device(&of_caller.tenant, topic).await;
+    let is_admitted = broker
+        .admits_device(&of_caller.tenant, &message.topic)
+        .await;
     if !is_admitted.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
         count_refused(PublicationRefusal::TooManyDevices);
         return Err(HttpProblem::forbidden(format!(
@@ -169,7 +187,7 @@ async fn take_limits(
         )));
     }
     // If this message uses up the rate, the next one is refused.
-    let _ready = of_caller.take_rate();
+    let _ready = of_caller.take_rate(&broker.tracking, message);
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, caller_regions, count_of,
     read_each, sees,
 };
+use crate::selected_keys::keys_of_caller;
 
 /// Devices that are visited while the shard is locked.
 const CHUNK: usize = 2000;
@@ -165,12 +166,13 @@ impl ShardQuery for v1::DeviceListQuery {
             .ok_or(AnswerError::Missing("regions"))?;
         let count = count_of(self.count).min(ANSWER_DEVICES_MAX);
         let mut list = v1::DeviceList::default();
+        let own = keys_of_caller(node, conditions.regions.as_ref());
         for _ in 0..CHUNKS_MAX {
             // Lets other tasks run between the parts of a large shard.
             tokio::task::yield_now().await;
             let state = shard.replica().ok_or(AnswerError::NoReplica)?;
             let after = list.more_after.as_deref().unwrap_or(&self.after);
-            let keys = state.positions().names_after(after, CHUNK);
+            let keys = Vec::from_iter(state.positions().keys_among(&own, after).take(CHUNK));
             for key in &keys {
                 let is_met =
                     |one: &DeviceView| meets(conditions, node.vehicles(), device_name(key), one);

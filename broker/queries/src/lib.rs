@@ -28,6 +28,7 @@ pub mod last_position;
 pub mod live_events;
 pub mod located;
 pub mod questions;
+pub mod selected_keys;
 pub mod topics;
 pub mod trips;
 

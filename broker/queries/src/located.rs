@@ -19,6 +19,7 @@ use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, ask_all, caller_regions,
     count_of, read_all, sees,
 };
+use crate::selected_keys::keys_of_caller;
 
 /// Devices that are visited while the shard is locked.
 const VISITS_MAX: usize = 5000;
@@ -295,9 +296,12 @@ impl ShardQuery for v1::NearestPositionsQuery {
         let radius_m = self.radius_m.unwrap_or(f64::INFINITY);
         let after = (self.after_distance_m).map(|distance_m| (distance_m, &*self.after_key));
         let mut count = wanted;
+        let keys = keys_of_caller(node, self.regions.as_ref());
         loop {
             let state = shard.replica().ok_or(AnswerError::NoReplica)?;
-            let mut found = state.positions().within(center, radius_m, count);
+            let mut found = state
+                .positions()
+                .within_among(&keys, center, radius_m, count);
             let are_all = found.len() < count;
             found.retain(|located| after.is_none_or(|last| by_distance(located, last).is_gt()));
             let choice = (self.regions.as_ref(), wanted);
@@ -345,15 +349,20 @@ fn part_of_area(
     query: &v1::AreaPositionsQuery,
     (after, count): (&str, usize),
 ) -> Result<v1::PositionList, AnswerError> {
+    let keys = keys_of_caller(node, query.regions.as_ref());
     let state = shard.replica().ok_or(AnswerError::NoReplica)?;
-    let page_of = |area: Area<'_>| state.positions().page(area, after, count, VISITS_MAX);
+    let page_of = |area: Area<'_>| {
+        state
+            .positions()
+            .page_among(&keys, area, after, count, VISITS_MAX)
+    };
     let mut page = match query.area.as_ref().ok_or(AnswerError::Missing("area"))? {
         by_area::Area::Sides(of) => page_of(Area::Box([of.west, of.south, of.east, of.north])),
         by_area::Area::Disc(disc) => page_of(Area::Circle(Circle {
             center: place_of(disc.center)?,
             radius_m: disc.radius_m,
         })),
-        by_area::Area::Fence(id) => state.positions_in_fence(id, after, count, VISITS_MAX),
+        by_area::Area::Fence(id) => state.positions_in_fence(&keys, id, after, count, VISITS_MAX),
     };
     (page.found).retain(|located| located.fix.ts_ms >= query.since_ms);
     let choice = (query.regions.as_ref(), count);

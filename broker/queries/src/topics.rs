@@ -157,8 +157,28 @@ impl ShardQuery for v1::RetainedListQuery {
             if cursor.is_none() || !has_room {
                 return Ok(v1::RetainedList { messages });
             }
+            cursor = cursor.map(|next| past_hidden_branch(node, &scope, next.into()).into());
             tokio::task::yield_now().await;
         }
+    }
+}
+
+/// Where a scan goes on instead of at the topic `next`: behind all topics of a region or a tenant
+/// that `scope` does not cover.
+fn past_hidden_branch(node: &Node, scope: &Scope, next: String) -> String {
+    let mut levels = next.split('/');
+    let (Some(root), Some(owner)) = (levels.next(), levels.next()) else {
+        return next;
+    };
+    let roots = &node.cluster.regions.sharding.roots;
+    let is_hidden = match root {
+        tenants::TENANTS_ROOT => scope.tenant().is_some_and(|own| *own.name != *owner),
+        _ => roots.iter().any(|known| known == root) && !scope.has_region(owner),
+    };
+    match is_hidden {
+        // In the order of topics, this character follows `/`.
+        true => format!("{root}/{owner}\u{1}"),
+        false => next,
     }
 }
 

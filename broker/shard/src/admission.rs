@@ -159,11 +159,22 @@ pub struct Admission {
 impl Admission {
     /// Classifies the fixes of one publish. The caller must propose each returned command, and call
     /// [`Admission::settled`] when the proposal has ended.
-    pub fn admit(&mut self, state: &mut ShardState, mut arrival: NewFixes<'_>) -> AdmittedFixes {
+    pub fn admit(&mut self, state: &mut ShardState, arrival: NewFixes<'_>) -> AdmittedFixes {
+        self.admit_slice(state, arrival, &[])
+    }
+
+    /// Like [`Admission::admit`], for a slice of a message. `later_ms` has the times in the next
+    /// slices that [may be impossible](Admission::may_be_impossible).
+    pub fn admit_slice(
+        &mut self,
+        state: &mut ShardState,
+        mut arrival: NewFixes<'_>,
+        later_ms: &[i64],
+    ) -> AdmittedFixes {
         let NewFixes { device, region, .. } = arrival;
         let before = self.front(state, device);
         let mut admitted = AdmittedFixes {
-            judged: arrival.check(state, before),
+            judged: arrival.check(state, before, later_ms),
             ..AdmittedFixes::default()
         };
         let under_way = self.under_way.get(device).map_or(&[][..], |sent| &sent.ids);
@@ -218,16 +229,25 @@ impl Admission {
             self.pending.insert(device.to_owned(), sign);
         }
         if let Some(last) = admitted.commands.last_mut() {
-            last.statuses = heard.iter().map(Heard::to_log).collect();
-            if let Some(under_way) = self.under_way.get_mut(device) {
-                under_way.add_ids(heard.iter().filter_map(|heard| heard.id));
-            }
-        }
-        // The last command contains the last outlier, or the fix that ends them.
-        if let (Some(last), Some(logged)) = (admitted.commands.last_mut(), logged) {
-            last.outliers = logged.iter().map(fix_to_log).collect();
+            self.add_statuses(device, &heard, last);
+            // The last command contains the last outlier, or the fix that ends them.
+            last.outliers = logged.iter().flatten().map(fix_to_log).collect();
         }
         admitted
+    }
+
+    fn add_statuses(&mut self, device: &str, heard: &[Heard], command: &mut log::Fixes) {
+        command.statuses = heard.iter().map(Heard::to_log).collect();
+        if let Some(under_way) = self.under_way.get_mut(device) {
+            under_way.add_ids(heard.iter().filter_map(|heard| heard.id));
+        }
+    }
+
+    /// Whether a fix with this time may get the time of its arrival at `now_ms` instead.
+    #[must_use]
+    pub fn may_be_impossible(ts_ms: i64, now_ms: i64) -> bool {
+        // The last fix of the device, which decides, may be ahead of the clock.
+        ts_ms < now_ms.saturating_sub(messages::STORED_MS_MAX / 2)
     }
 
     /// Whether the device may have sent one of these fixes before: then [`NewFixes::known`]

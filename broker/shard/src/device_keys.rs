@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use meridian_geo_engine::tenant_in_region;
+use meridian_geo_engine::{KeySelection, tenant_in_region};
 
 use crate::log;
 
@@ -49,6 +49,23 @@ impl DeviceKeys {
     #[must_use]
     pub fn prefix(self, region: &str) -> Option<&str> {
         self.tenant(region).or(self.by_region.then_some(region))
+    }
+
+    /// The keys that the devices in these regions can have; `None` stands for all regions. Outside
+    /// the regions `TENANT:…`, data can still have the key of the other `geo.device_scope`.
+    pub fn selection<'a>(
+        self,
+        regions: Option<impl IntoIterator<Item = &'a String>>,
+    ) -> KeySelection {
+        let Some(regions) = regions else {
+            return KeySelection::ALL;
+        };
+        let regions = Vec::from_iter(regions.into_iter().map(String::as_str));
+        let has_names = regions.iter().any(|region| self.tenant(region).is_none());
+        let prefixes = regions
+            .into_iter()
+            .map(|region| self.tenant(region).unwrap_or(region));
+        KeySelection::new(prefixes, has_names)
     }
 
     /// Whether the key of a device in `region` is more than its name.

@@ -296,7 +296,7 @@ impl FenceStore {
             self.catalog.share(put.revision, set)
         });
         let after = self.with_set(set, put.revision);
-        after.index();
+        let _built = after.index();
         let changed = self.set.changed_by(put).into_iter();
         let gone = changed.filter(|stored| after.get(&stored.record.id).is_none());
         let gone = gone.map(|stored| v1::FenceRef {
@@ -372,7 +372,9 @@ impl FenceStore {
         assert_eq!(self.set.bytes, bytes, "the size of all fences");
     }
 
-    pub(crate) fn index(&self) -> Arc<FenceIndex> {
+    /// The index of these fences.
+    #[must_use]
+    pub fn index(&self) -> Arc<FenceIndex> {
         let build = || {
             let fences = self.set.fences.values();
             let fences = fences.map(|stored| Arc::clone(&stored.fence));

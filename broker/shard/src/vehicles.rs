@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use meridian_geo_engine::KeySelection;
 use meridian_proto::v1;
 use serde::{Deserialize, Serialize};
 
@@ -208,6 +209,18 @@ impl Vehicles {
     pub fn after(&self, after: &str) -> impl Iterator<Item = (&str, &Vehicle)> + use<'_> {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         let vehicles = self.by_key.range::<str, _>(behind);
+        vehicles.map(|(key, vehicle)| (&**key, &**vehicle))
+    }
+
+    /// Like [`Vehicles::after`], among the selected keys.
+    pub fn among(
+        &self,
+        keys: &KeySelection,
+        after: &str,
+    ) -> impl Iterator<Item = (&str, &Vehicle)> {
+        let vehicles = keys.walk(after, |from| {
+            self.by_key.range::<str, _>((from, Bound::Unbounded))
+        });
         vehicles.map(|(key, vehicle)| (&**key, &**vehicle))
     }
 

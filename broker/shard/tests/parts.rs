@@ -130,3 +130,33 @@ fn a_message_that_comes_again_repeats_no_position_and_no_alert() {
     };
     assert_eq!(shard.send(2, true), again);
 }
+
+#[test]
+fn a_slice_has_no_effect_after_a_later_one_of_its_part() {
+    let slice = |numbers: std::ops::Range<i64>| {
+        let fix = |at: i64| log::Fix {
+            ts_ms: START_MS + 10_000 * at,
+            lat_e7: 600_000_000 + 9000 * at as i32,
+            lon_e7: 250_000_000,
+            ..Default::default()
+        };
+        Body::Fixes(log::Fixes {
+            device: "truck".to_owned(),
+            region: "hel".to_owned(),
+            part: 5000 - (LENGTH - numbers.end) as u64,
+            sliced: true,
+            fixes: numbers.map(fix).collect(),
+            ..Default::default()
+        })
+    };
+    let mut shard = Shard::new();
+    assert_eq!(shard.apply(slice(0..40)).positions, 40);
+    assert_eq!(shard.apply(slice(40..80)).positions, 40);
+    shard.restart();
+    // The message comes again, and other fences give it other slices.
+    for numbers in [0..40, 0..30, 30..80] {
+        assert_eq!(shard.apply(slice(numbers)), Events::default());
+    }
+    assert_eq!(shard.state.missing_up_to("truck", 5000), Some(20));
+    assert_eq!(shard.apply(slice(80..LENGTH)).positions, 20);
+}

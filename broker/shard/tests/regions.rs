@@ -255,7 +255,7 @@ fn the_new_shard_continues_where_the_old_one_stopped() {
     assert_eq!(new.state.positions().len(), 3);
     for state in [&new.state, &new.restored()] {
         let ids: Vec<String> = state
-            .positions_in_fence("depot", "", 10, 10)
+            .positions_in_fence(&meridian_geo_engine::KeySelection::ALL, "depot", "", 10, 10)
             .found
             .into_iter()
             .map(|located| located.device)

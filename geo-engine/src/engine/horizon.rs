@@ -40,7 +40,9 @@ impl Horizon {
         // changed since.
         let is_settled = || visit::are_settled_at(fences, subject, &state.visits, at);
         let radius_m = if movement_m > 0.0 && is_settled() {
-            fences.safe_radius_where(at, movement_m, |fence| subject.is_named_by(fence))
+            fences.safe_radius_where(Some(subject.region), at, movement_m, |fence| {
+                subject.is_named_by(fence)
+            })
         } else {
             -1.0
         };

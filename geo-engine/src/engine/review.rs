@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::GeoEngine;
 use crate::alert::{AlertFacts, AlertKind};
 use crate::fence::Fence;
+use crate::fence_index::EVENT_WORK;
 use crate::fix::Fix;
 use crate::visit::{PendingFenceChange, Visit, VisitDevice, fence_changed};
 
@@ -35,8 +36,15 @@ impl GeoEngine {
         let subject = VisitDevice::of(device, &state.region, state.last.ts_ms);
         let inside = self
             .fences
-            .containing_where(state.last.at, |fence| is_at(fence, subject, &state.last));
-        let is_visited = |id: &Arc<str>| state.visits.iter().any(|visit| visit.fence == *id);
+            .containing_where(subject.region, state.last.at, |fence| {
+                is_at(fence, subject, &state.last)
+            });
+        let is_visited = |id: &Arc<str>| {
+            state
+                .visits
+                .binary_search_by(|visit| visit.fence.cmp(id))
+                .is_ok()
+        };
         let is_right = |visit: &Visit| {
             let fence = self.fences.get(&visit.fence);
             let is_held = |fence: &Arc<Fence>| {
@@ -46,6 +54,18 @@ impl GeoEngine {
         };
         !inside.fences.iter().all(|fence| is_visited(&fence.id))
             || !state.visits.iter().all(is_right)
+    }
+
+    /// Estimates the work for the review of a device, in the unit of [`EVENT_WORK`]. Each fence at
+    /// its place and each visit may give an alert.
+    #[must_use]
+    pub fn review_work(&self, device: &str) -> usize {
+        let fences = self.devices.get(device).map_or(0, |tracked| {
+            let state = &tracked.device;
+            let near = self.fences.parts_at(Some(&state.region), state.last.at);
+            near.len().max(state.visits.len())
+        });
+        (1 + fences) * EVENT_WORK
     }
 
     /// Whether the device counts as inside one of these fences. Its last position can be outside:
@@ -76,7 +96,8 @@ impl GeoEngine {
             VisitDevice::of(device, &state.region, state.last.ts_ms),
             &state.last,
         );
-        let change = fence_change.clone().unwrap_or_default();
+        let no_change = PendingFenceChange::default();
+        let change = fence_change.as_ref().unwrap_or(&no_change);
         let mut alerts = Vec::new();
         let has_left = |visit: &mut Visit| {
             let Some(fence) = fences.get(&visit.fence) else {
@@ -90,7 +111,8 @@ impl GeoEngine {
             is_out
         };
         let _left: Vec<Visit> = state.visits.extract_if(.., has_left).collect();
-        let inside = fences.containing_where(last.at, |fence| is_at(fence, subject, last));
+        let inside =
+            fences.containing_where(subject.region, last.at, |fence| is_at(fence, subject, last));
         for fence in inside.fences {
             let place = state
                 .visits

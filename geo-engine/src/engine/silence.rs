@@ -138,7 +138,7 @@ impl GeoEngine {
         let concerns =
             |fence: &Fence| fence.schedule.is_some() && fence.concerns(&device.region, name);
         self.fences
-            .next_change_ms(device.last.at, after_ms, concerns)
+            .next_change_ms(&device.region, device.last.at, after_ms, concerns)
     }
 
     /// Applies the last change of hours before a fix at `until_ms`, if the clock has ceased to

@@ -30,6 +30,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_BYTES: usize = 4 << 20;
 /// Above this, the thread does not keep up, and each group writes its own changes.
 const COLLECTED_BYTES_MAX: usize = 4 * WRITE_BYTES;
+/// A group with fewer bytes does not: it would wait for the long write of another group.
+const OWN_WRITE_BYTES_MIN: usize = 512 << 10;
 
 /// The changes of all groups that RocksDB does not have yet.
 #[derive(Default)]
@@ -114,16 +116,17 @@ impl Database {
         is_full: impl FnOnce() -> bool,
     ) -> io::Result<()> {
         let (bytes, frees) = (changes.memory_bytes(), changes.has_ranges() && is_full());
-        let before = {
+        let (before, own) = {
             let mut waiting = group.waiting.lock();
             waiting.check()?;
             let lowest = waiting.lowest_event.unwrap_or(u64::MAX);
             waiting.lowest_event = Some(lowest.min(changes.lowest_event()));
             waiting.bytes += bytes;
             waiting.batches.push(changes);
-            self.collected.bytes.fetch_add(bytes, Ordering::Relaxed)
+            let before = self.collected.bytes.fetch_add(bytes, Ordering::Relaxed);
+            (before, waiting.bytes)
         };
-        if frees || before + bytes > COLLECTED_BYTES_MAX {
+        if frees || before + bytes > COLLECTED_BYTES_MAX && own >= OWN_WRITE_BYTES_MIN {
             let deleted = in_place(|| self.write_in_turn(group))?;
             if frees && !deleted.is_empty() {
                 reclaim(self, deleted);

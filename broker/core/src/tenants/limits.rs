@@ -17,6 +17,9 @@ use crate::shards::CommandRefusal;
 use crate::tenant_usage::{TenantLimit, TenantMeter, TenantUsage};
 use crate::tracking::Tracking;
 
+/// So many bytes of positions count as one message. Their number is known only after decoding.
+const COUNTED_BYTES: usize = 1 << 10;
+
 /// The bucket of a tenant on this node, with the rate for which it was made.
 type TenantBucket = Arc<Mutex<Option<(u32, Bucket)>>>;
 
@@ -47,10 +50,15 @@ pub struct ClientTenant {
 
 impl ClientTenant {
     /// Takes a publication from the rate, on credit if need be. Returns when the next one may be
-    /// taken; `None` means at once.
+    /// taken; `None` means at once. So a long message of positions is accepted whole, and the next
+    /// messages wait for it.
     #[must_use]
-    pub fn take_rate(&self) -> Option<Instant> {
-        self.with_bucket(|bucket, now| bucket.take(1, now))
+    pub fn take_rate(&self, tracking: &Tracking, message: &RoutedMessage) -> Option<Instant> {
+        self.with_bucket(|bucket, now| {
+            let count = message.payload.len() / COUNTED_BYTES;
+            let is_long = count > 1 && tracking.reads(&message.topic);
+            bucket.take(if is_long { count as u64 } else { 1 }, now)
+        })
     }
 
     /// Returns when the next publication may be taken; `None` means at once.

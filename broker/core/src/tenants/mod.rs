@@ -12,4 +12,4 @@ mod topics;
 
 pub use limits::{ClientTenant, TenantRates, admits_device, allowed_reports, try_admit_device};
 pub use names::{group_of_tenant, own_fence, region_of_app, session_id};
-pub use topics::{TenantTopicsByUser, has_topic};
+pub use topics::{TENANTS_ROOT, TenantTopicsByUser, has_topic};

@@ -12,7 +12,7 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use crate::tracking::Tracking;
 
 /// First level of the topics whose second level is a tenant.
-const TENANTS_ROOT: &str = "tenants";
+pub const TENANTS_ROOT: &str = "tenants";
 /// First level of the broker's reports. It has regions also if `sharding.roots` lacks it.
 const REPORTS_ROOT: &str = "geo";
 

@@ -12,7 +12,7 @@ use meridian_geo_engine::Fence;
 use meridian_raft::{Attachment, long_copy, long_work};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
-use meridian_shard::{FenceStore, MetaState, ShardState};
+use meridian_shard::{FenceStore, MetaState, PreparedFences, ShardState, take_only_fences};
 use parking_lot::Mutex;
 use prost::Message as _;
 
@@ -123,7 +123,18 @@ async fn propose(
     let bytes = missed.bytes();
     if bytes >= ATTACHED_BYTES_MIN {
         let attachment = tracking.fence_attachments.of(missed, bytes).await;
-        return shard.propose_attached(attachment).await;
+        // The shard finds this result when it applies the entry, so its positions do not wait while
+        // the change is decoded and compared.
+        let before = shard.state.lock().fences().clone();
+        let all_bytes = bytes + before.bytes();
+        let prepared = long_work(all_bytes, || {
+            let mut entry =
+                log::Entry::decode(attachment.bytes().clone()).expect("this node has encoded it");
+            take_only_fences(&mut entry).map(|change| PreparedFences::new(before, change))
+        });
+        let proposed = shard.propose_attached(attachment).await;
+        long_copy(all_bytes, || drop(prepared));
+        return proposed;
     }
     let put = long_copy(bytes, || missed.to_change());
     shard.propose(Body::PutFences(put)).await.map(drop)

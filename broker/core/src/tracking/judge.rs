@@ -84,6 +84,7 @@ impl Tracking {
                 match &item.part {
                     Some(part) => {
                         fixes.part = part.id;
+                        fixes.sliced = part.sliced;
                         fixes.earlier = self.join(index, before, &key);
                     }
                     None => {
@@ -224,7 +225,8 @@ impl Tracking {
             now_ms: message.received_ms,
             max_future_ms: settings.shards.max_future_ms,
         };
-        let mut admitted = admission.admit(&mut shard.state.lock(), arrival);
+        let later_ms = item.part.as_ref().map_or(&[][..], |part| &part.later_ms);
+        let mut admitted = admission.admit_slice(&mut shard.state.lock(), arrival, later_ms);
         drop(admission);
         for judged in &admitted.judged {
             self.note((&key, region), judged, message.received_ms);
@@ -330,11 +332,17 @@ impl Tracking {
 /// again, and the shard has the part. The last part is logged again, with the message and the
 /// device's new connection.
 fn report_of(part: &FixesPart, key: &str, state: &ShardState) -> PositionPayload {
-    if !part.last && state.has_received(key, part.id) {
-        return PositionPayload::default();
-    }
+    let known = match state.missing_up_to(key, part.id) {
+        Some(0) if !part.last => return PositionPayload::default(),
+        Some(0) | None => 0,
+        // The part has come in other slices before.
+        Some(missing) => part.fixes.len().saturating_sub(missing),
+    };
     PositionPayload {
-        fixes: part.fixes.iter().filter_map(fix_from_log).collect(),
+        fixes: part.fixes[known..]
+            .iter()
+            .filter_map(fix_from_log)
+            .collect(),
         statuses: part.statuses.iter().map(status_from_log).collect(),
     }
 }

@@ -4,8 +4,8 @@
 //! `publish ─► **tracking** ─► pipeline of the leader ─► log`.
 //!
 //! - `fixes` sends publishes to the leader of their shard, and `judge` decides there whether they
-//!   must go into the log. `parts` cuts messages with thousands of fixes. `publish` serves callers
-//!   that wait for the outcome.
+//!   must go into the log. `parts` cuts messages with thousands of fixes, and `slices` cuts the
+//!   parts by their work. `publish` serves callers that wait for the outcome.
 //! - `reports` makes publishes of the messages about devices that their topics do not name.
 //! - `repetitions` recognises retained positions that a bridge brings again.
 //! - `crossing` moves the state of a device that publishes to another region, and `redirect` sends
@@ -30,6 +30,7 @@ mod review;
 mod search;
 mod search_batches;
 mod settings;
+mod slices;
 mod traces;
 mod unlogged;
 

@@ -10,24 +10,29 @@
 //! A region may get another shard between two parts. It waits for one part, and not for the whole
 //! message.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use meridian_base::runtime;
-use meridian_geo_engine::Fix;
+use meridian_geo_engine::{Fix, PART_FIXES_MAX};
 use meridian_proto::cluster::v1::FixesPart;
+use meridian_raft::long_work;
 use meridian_shard::{fix_to_log, log, status_to_log};
 use prost::Message as _;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::Tracking;
+use super::slices::{self, TenantShare, TenantShares};
 use crate::router::{RoutedMessage, ShardIndex};
-use crate::shards::{
-    CommandRefusal, ENTRY_FIXES_MAX, FixesItem, FixesPublish, FixesWaiter, Redirected,
-};
+use crate::shards::{CommandRefusal, ENTRY_FIXES_MAX, FixesPublish, FixesWaiter, Redirected};
 
-/// Number of fixes in one part.
-const FIXES_MAX: usize = ENTRY_FIXES_MAX;
+const _: () = assert!(
+    PART_FIXES_MAX <= ENTRY_FIXES_MAX,
+    "a part fits into an entry"
+);
+
 /// Number of fixes in a message that is not cut: those are recognised one by one when they come
 /// again.
 const WHOLE_MAX: usize = 32;
@@ -44,11 +49,17 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Gives large messages their turns.
 #[derive(Debug)]
-pub struct LargeMessages(Semaphore);
+pub struct LargeMessages {
+    turns: Semaphore,
+    shares: TenantShares,
+}
 
 impl Default for LargeMessages {
     fn default() -> Self {
-        LargeMessages(Semaphore::new(DECODED_MAX))
+        LargeMessages {
+            turns: Semaphore::new(DECODED_MAX),
+            shares: TenantShares::default(),
+        }
     }
 }
 
@@ -59,31 +70,90 @@ pub fn may_need_parts(message: &RoutedMessage) -> bool {
 
 impl Tracking {
     /// Sends fixes to the leader of their shard, in the order of the calls. If they go in parts,
-    /// returns when the last one is on its way.
+    /// returns when the last one is on its way, or applied if they go in slices.
     ///
     /// The caller must not hold the shard map if they [may need parts](may_need_parts).
     pub async fn send_fixes(&self, index: ShardIndex, mut fixes: Box<FixesPublish>) {
         if !may_need_parts(&fixes.item.message) {
             return self.shards.get(index).submit_fixes(fixes).await;
         }
+        let share = self.share_of(index, &fixes.item.message);
+        let turns = async {
+            let own = OptionFuture::from(share.as_ref().map(|share| share.messages.acquire()));
+            (own.await, self.large_messages.turns.acquire().await)
+        };
         // Until all parts are on their way.
-        let turn = runtime::timeout(TURN_TIMEOUT, self.large_messages.0.acquire()).await;
-        if turn.is_err() {
+        let Ok(_turns) = runtime::timeout(TURN_TIMEOUT, turns).await else {
             return fixes.send_result(Err(CommandRefusal::Unavailable));
+        };
+        let message = &fixes.item.message;
+        let mut parts = long_work(message.payload.len(), || self.parts_of(message));
+        if let Some(share) = share.as_ref().filter(|_| !parts.is_empty()) {
+            let outcome = self.send_slices(index, &mut fixes, parts, share).await;
+            return fixes.send_result(outcome);
         }
-        let mut parts = self.parts_of(&fixes.item.message);
         let last = parts.pop();
         for part in parts {
-            let (publish, outcome) = fixes.with_part(part);
-            self.send_after_region(index, Box::new(publish)).await;
-            match outcome.await.unwrap_or(Err(CommandRefusal::Unknown)) {
-                // From now on, the client must not be told that nothing was done.
-                Ok(()) => fixes.item.resend = true,
-                refused => return fixes.send_result(refused),
+            if let Err(refusal) = self.send_part(index, &mut fixes, part).await {
+                return fixes.send_result(Err(refusal));
             }
         }
         fixes.item.part = last;
         self.send_after_region(index, fixes).await;
+    }
+
+    /// The share of the tenant that has the region of a message; `None` if parts are not sliced.
+    fn share_of(&self, index: ShardIndex, message: &RoutedMessage) -> Option<Arc<TenantShare>> {
+        let accounts = self.agreed.accounts();
+        // The setting begins with log format 7, which slices need. No other node must be asked.
+        let has_format = || self.shards.get(index).outline().settings().infers_unseen;
+        if !(accounts.has_tenants() && has_format()) {
+            return None;
+        }
+        let (region, _) = self.geo.input(&message.topic)?;
+        let tenant = accounts.tenant_of_region(region);
+        let name = tenant.map(|tenant| Arc::clone(&tenant.name));
+        Some(self.large_messages.shares.get((index, name)))
+    }
+
+    /// Sends all parts in slices. Returns when the last slice is applied.
+    async fn send_slices(
+        &self,
+        index: ShardIndex,
+        fixes: &mut FixesPublish,
+        parts: Vec<FixesPart>,
+        share: &TenantShare,
+    ) -> Result<(), CommandRefusal> {
+        let topic = fixes.item.message.topic.clone();
+        let (region, _) = self.geo.input(&topic).expect("only an input has parts");
+        for part in parts {
+            let fences = self.meta.lock().fences().clone();
+            // Each fix may be compared with all fences.
+            let bytes = fences.bytes().saturating_mul(part.fixes.len()) / WHOLE_MAX;
+            let work = long_work(bytes, || {
+                slices::work_of(&part, &fences.index(), region, &fixes.device)
+            });
+            for (slice, work) in slices::cut(part, &work, fixes.item.message.received_ms) {
+                let _room = share.work.acquire_many(work).await;
+                self.send_part(index, fixes, slice).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a part or a slice. Returns when it is applied.
+    async fn send_part(
+        &self,
+        index: ShardIndex,
+        fixes: &mut FixesPublish,
+        part: FixesPart,
+    ) -> Result<(), CommandRefusal> {
+        let (publish, outcome) = fixes.with_part(part);
+        self.send_after_region(index, Box::new(publish)).await;
+        outcome.await.unwrap_or(Err(CommandRefusal::Unknown))?;
+        // From now on, the client must not be told that nothing was done.
+        fixes.item.resend = true;
+        Ok(())
     }
 
     /// Sends fixes to shard `index`, or after their region if that has left the shard.
@@ -122,19 +192,16 @@ impl Tracking {
 }
 
 impl FixesPublish {
-    /// A publish with a part of the fixes and without the payload, and the receiver of its outcome.
+    /// A publish with a part of the fixes, and the receiver of its outcome. Only the last part has
+    /// the payload.
     fn with_part(&self, part: FixesPart) -> (Self, oneshot::Receiver<Result<(), CommandRefusal>>) {
         let (done, outcome) = oneshot::channel();
-        let message = RoutedMessage {
-            payload: Bytes::new(),
-            ..self.item.message.clone()
-        };
-        let item = FixesItem {
-            message,
-            once: None,
-            part: Some(part),
-            ..self.item.clone()
-        };
+        let mut item = self.item.clone();
+        if !part.last {
+            item.message.payload = Bytes::new();
+            item.once = None;
+        }
+        item.part = Some(part);
         let publisher = self.publisher();
         let publish = FixesPublish {
             device: self.device.clone(),
@@ -156,7 +223,7 @@ fn cut(fixes: &[Fix]) -> Vec<FixesPart> {
     for fix in fixes.iter().map(fix_to_log) {
         let size = fix.encoded_len();
         let count = parts.last().map_or(0, |part| part.fixes.len());
-        if count == FIXES_MAX || count > 0 && bytes + size > BYTES_MAX {
+        if count == PART_FIXES_MAX || count > 0 && bytes + size > BYTES_MAX {
             parts.push(FixesPart::default());
             bytes = 0;
         }
@@ -202,8 +269,8 @@ mod tests {
     fn the_largest_message_is_cut_into_bounded_parts_in_the_order_of_time() {
         let largest = fixes(MESSAGE_FIXES_MAX, None);
         let parts = cut(&largest);
-        assert_eq!(parts.len(), MESSAGE_FIXES_MAX / FIXES_MAX);
-        assert!(parts.iter().all(|part| part.fixes.len() == FIXES_MAX));
+        assert_eq!(parts.len(), MESSAGE_FIXES_MAX / PART_FIXES_MAX);
+        assert!(parts.iter().all(|part| part.fixes.len() == PART_FIXES_MAX));
         let all = parts.iter().flat_map(|part| &part.fixes);
         assert!(all.eq(&largest.iter().map(fix_to_log).collect::<Vec<_>>()));
         let lasts = parts.iter().filter(|part| part.last).count();

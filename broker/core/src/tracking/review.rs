@@ -8,13 +8,16 @@
 
 use std::sync::Arc;
 
-use meridian_geo_engine::{Area, Fence};
+use meridian_geo_engine::{Area, EVENT_WORK, Fence};
 use meridian_shard::{ShardState, log};
 
+use super::slices::first_within;
 use crate::shards::{CommandRefusal, Shard};
 
 /// Maximum number of devices that are checked while the shard is locked.
 const DEVICES_MAX: usize = 1000;
+/// Maximum work for these devices, which grows with the fences around them.
+const WORK_MAX: usize = 2 * DEVICES_MAX * EVENT_WORK;
 /// If more fences have changed, all devices are checked.
 const FENCES_MAX: usize = 100;
 
@@ -90,15 +93,20 @@ async fn walk(
     shard: &Shard,
     next: impl Fn(&ShardState, &str) -> (Vec<String>, Option<String>),
 ) -> Result<(), CommandRefusal> {
-    let mut after = Some(String::new());
-    while let Some(behind) = after {
+    let (mut waiting, mut after) = (Vec::<String>::new(), Some(String::new()));
+    while after.is_some() || !waiting.is_empty() {
         let devices: Vec<String> = {
             // An outline has no devices, and the review would end without them.
             let state = shard.replica().ok_or(CommandRefusal::Unavailable)?;
-            let (mut devices, more) = next(&state, &behind);
-            after = more;
-            devices.retain(|device| state.needs_review(device));
-            devices
+            if let Some(behind) = after.take_if(|_| waiting.is_empty()) {
+                (waiting, after) = next(&state, &behind);
+            }
+            let work = waiting.iter().map(|device| state.review_work(device));
+            let (count, _) = first_within(work, WORK_MAX);
+            waiting
+                .drain(..count)
+                .filter(|device| state.needs_review(device))
+                .collect()
         };
         if devices.is_empty() {
             tokio::task::yield_now().await;

@@ -4,7 +4,7 @@
 //! group, each fence of that group gets a new revision, like after any other change.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,14 +15,15 @@ use meridian_core::shards::CommandRefusal;
 use meridian_geo_engine::{Fence, GROUP_MEMBERS, GroupMembers, JsonMembers};
 use meridian_node::catch_up::{NoMetaLeader, catch_up};
 use meridian_node::node::Node;
-use meridian_queries::device_keys::has_device;
+use meridian_queries::questions::QueryFailure;
 use meridian_raft::long_work;
 use meridian_shard::vehicles::Vehicles;
 use meridian_shard::{FenceStore, MemoryStore, log};
 use prost::Message as _;
 use serde_json::json;
 
-use super::limits::{FenceLimitError, check_limits, check_size};
+use super::limits::{FenceLimitError, check_amount, check_size, check_tenant_size};
+use super::members::{DevicesByGroup, hidden_groups};
 use super::owners::owner;
 
 const PROPERTY: &str = "vehicle_groups";
@@ -41,6 +42,8 @@ pub enum GroupMembersError {
     NoLeader(#[from] NoMetaLeader),
     #[error(transparent)]
     Refused(#[from] CommandRefusal),
+    #[error(transparent)]
+    Devices(#[from] QueryFailure),
     #[error("other changes of the fences came first each time")]
     Overtaken,
 }
@@ -49,7 +52,7 @@ impl OperationError for GroupMembersError {
     fn kind(&self) -> OperationErrorKind {
         match self {
             Self::Limit(limit) => limit.kind(),
-            Self::NoLeader(_) | Self::Refused(_) | Self::Overtaken => {
+            Self::NoLeader(_) | Self::Refused(_) | Self::Devices(_) | Self::Overtaken => {
                 OperationErrorKind::Unavailable
             }
         }
@@ -60,36 +63,6 @@ impl OperationError for GroupMembersError {
             Self::Limit(limit) => limit.field(),
             _ => None,
         }
-    }
-}
-
-/// The keys of the devices, by group.
-struct DevicesByGroup<'a>(HashMap<&'a str, Vec<&'a str>>);
-
-impl<'a> DevicesByGroup<'a> {
-    fn new(vehicles: &'a Vehicles) -> Self {
-        let mut by_group: HashMap<&str, Vec<&str>> = HashMap::new();
-        for (key, vehicle) in vehicles.after("") {
-            if let Some(group) = &vehicle.group {
-                by_group.entry(group).or_default().push(key);
-            }
-        }
-        DevicesByGroup(by_group)
-    }
-
-    /// The keys in a group, for a fence of `tenant`. Other tenants may have a group of this name.
-    fn keys(&self, group: &str, tenant: Option<&Tenant>) -> Vec<&'a str> {
-        let mut keys = self.0.get(group).cloned().unwrap_or_default();
-        keys.retain(|key| tenant.is_none_or(|tenant| has_device(tenant, key)));
-        keys
-    }
-
-    fn members(&self, groups: Vec<String>, tenant: Option<&Tenant>) -> GroupMembers {
-        let keys = groups.iter().flat_map(|group| self.keys(group, tenant));
-        let mut devices: Vec<String> = keys.map(str::to_owned).collect();
-        devices.sort_unstable();
-        devices.dedup();
-        GroupMembers { groups, devices }
     }
 }
 
@@ -139,56 +112,96 @@ pub async fn add_members(
                 Some(groups) if groups.is_empty() => {}
                 Some(groups) => of_groups.push((record, groups)),
                 // Earlier releases kept any value under this name.
-                None => _ = warnings.insert(format!(
-                    "fence {:?}: {PROPERTY} is kept without effect, because it is no array of strings",
-                    record.id
-                )),
+                None => warn(
+                    &mut warnings,
+                    format!(
+                        "fence {:?}: {PROPERTY} is kept without effect, because it is no array of strings",
+                        record.id
+                    ),
+                ),
             }
         }
     });
     if !of_groups.is_empty() {
-        catch_up(node).await?;
-        let vehicles = node.cluster.meta.lock().vehicles().clone();
-        let accounts = node.broker.auth.cluster();
-        long_work(usize::MAX, || {
-            let (by_group, mut bytes) = (DevicesByGroup::new(&vehicles), 0);
-            for (record, groups) in of_groups {
-                let parse = || Fence::from_record(&record.feature_json, 0, record.extended).ok();
-                let fence = accounts.has_tenants().then(parse).flatten();
-                let owner = fence.and_then(|fence| owner(accounts, &fence));
-                // The change is not checked yet, and a trial never is.
-                let tenant = scope.tenant().or(owner.as_ref()).map(|tenant| &**tenant);
-                let empty = (groups.iter()).filter(|one| by_group.keys(one, tenant).is_empty());
-                warnings.extend(empty.map(|one| format!("no vehicle is in the group {one:?}")));
-                let members = by_group.members(groups, tenant);
-                record.feature_json =
-                    with_members(&record.feature_json, Some(&members)).into_owned();
-                bytes += record.feature_json.len();
-                check_size(bytes, accounts)?;
-            }
-            Ok::<_, FenceLimitError>(())
-        })?;
+        write_members(node, scope, of_groups, &mut warnings).await?;
     }
-    Ok(warnings.into_iter().take(WARNINGS_MAX).collect())
+    Ok(warnings.into_iter().collect())
+}
+
+/// Keeps the first warnings in the order of their texts.
+fn warn(warnings: &mut BTreeSet<String>, text: String) {
+    warnings.insert(text);
+    if warnings.len() > WARNINGS_MAX {
+        warnings.pop_last();
+    }
+}
+
+/// Gives each fence the members of its groups. A group without a vehicle that the caller sees gets
+/// the same warning as one that does not exist.
+async fn write_members(
+    node: &Node,
+    scope: &Scope,
+    fences: Vec<(&mut log::FenceRecord, Vec<String>)>,
+    warnings: &mut BTreeSet<String>,
+) -> Result<(), GroupMembersError> {
+    catch_up(node).await?;
+    let (stored, vehicles) = {
+        let meta = node.cluster.meta.lock();
+        (meta.fences().clone(), meta.vehicles().clone())
+    };
+    let (accounts, mut found) = (node.broker.auth.cluster(), BTreeMap::new());
+    let mut warn_of = |group: &str| warn(warnings, format!("no vehicle is in the group {group:?}"));
+    long_work(usize::MAX, || {
+        let (mut by_group, mut bytes) = (DevicesByGroup::new(&vehicles), 0);
+        for (record, groups) in fences {
+            let parse = || Fence::from_record(&record.feature_json, 0, record.extended).ok();
+            let fence = accounts.has_tenants().then(parse).flatten();
+            let owner = fence.and_then(|fence| owner(accounts, &fence));
+            // The change is not checked yet, and a trial never is.
+            let tenant = scope.tenant().or(owner.as_ref()).map(|tenant| &**tenant);
+            for group in &groups {
+                match by_group.keys(group, tenant) {
+                    keys if keys.is_empty() => warn_of(group),
+                    keys => _ = found.insert(group.clone(), keys),
+                }
+            }
+            let members = by_group.members(groups, tenant);
+            record.feature_json = with_members(&record.feature_json, Some(&members)).into_owned();
+            bytes += record.feature_json.len();
+            check_size(bytes, accounts)?;
+            if let Some(tenant) = scope.tenant() {
+                check_tenant_size(bytes, &stored, tenant)?;
+            }
+        }
+        Ok::<_, FenceLimitError>(())
+    })?;
+    for group in hidden_groups(node, scope, &vehicles, found).await? {
+        warn_of(&group);
+    }
+    Ok(())
 }
 
 /// Refuses a change of the vehicles after which the fences of groups would be too large.
 pub(crate) fn check_room(
     node: &Node,
+    scope: &Scope,
     changes: &log::ChangeVehicles,
 ) -> Result<(), FenceLimitError> {
     let (fences, mut vehicles) = {
         let meta = node.cluster.meta.lock();
         (meta.fences().clone(), meta.vehicles().clone())
     };
-    if fences.iter().all(|fence| fence.group_members().is_none()) {
+    let (accounts, changed) = (node.broker.auth.cluster(), scope.tenant());
+    if fences_of_groups(&fences, accounts, changed)
+        .next()
+        .is_none()
+    {
         return Ok(());
     }
     long_work(usize::MAX, || {
         vehicles.apply(changes, &mut MemoryStore::default());
-        let accounts = node.broker.auth.cluster();
         let mut by_owner: HashMap<Arc<str>, (Arc<Tenant>, log::PutFences)> = HashMap::new();
-        for record in outdated(&fences, &vehicles, accounts)?
+        for record in outdated(&fences, &vehicles, accounts, changed)?
             .unwrap_or_default()
             .upserts
         {
@@ -200,26 +213,34 @@ pub(crate) fn check_room(
             }
         }
         let mut changes = by_owner.values();
-        changes.try_for_each(|(tenant, change)| check_limits(&fences, change, tenant))
+        changes.try_for_each(|(tenant, change)| check_amount(&fences, change, tenant))
     })
 }
 
-/// The change that gives each fence the present members of its groups; `None` if all have them.
+/// The fences of groups that can have vehicles of the tenant `changed`; all of them for `None`.
+fn fences_of_groups<'a>(
+    fences: &'a FenceStore,
+    accounts: &ClusterAccounts,
+    changed: Option<&Arc<Tenant>>,
+) -> impl Iterator<Item = (&'a log::FenceRecord, &'a Arc<Fence>, &'a GroupMembers)> {
+    let all = fences.records().zip(fences.iter());
+    let of_groups = all.filter_map(|(record, fence)| Some((record, fence, fence.group_members()?)));
+    of_groups.filter(move |(_, fence, _)| {
+        let tenants = changed.zip(owner(accounts, fence));
+        tenants.is_none_or(|(changed, owner)| changed.name == owner.name)
+    })
+}
+
+/// The change that gives the [`fences_of_groups`] their present members; `None` if all have them.
 fn outdated(
     fences: &FenceStore,
     vehicles: &Vehicles,
     accounts: &ClusterAccounts,
+    changed: Option<&Arc<Tenant>>,
 ) -> Result<Option<log::PutFences>, FenceLimitError> {
-    let all = fences.records().zip(fences.iter());
-    let mut of_groups = all
-        .filter_map(|(record, fence)| Some((record, fence, fence.group_members()?)))
-        .peekable();
-    if of_groups.peek().is_none() {
-        return Ok(None);
-    }
-    let by_group = DevicesByGroup::new(vehicles);
+    let mut by_group = DevicesByGroup::new(vehicles);
     let (mut upserts, mut bytes) = (Vec::new(), fences.bytes());
-    for (record, fence, stored) in of_groups {
+    for (record, fence, stored) in fences_of_groups(fences, accounts, changed) {
         let present = by_group.members(stored.groups.clone(), owner(accounts, fence).as_deref());
         if present != *stored {
             let feature_json = with_members(&record.feature_json, Some(&present)).into_owned();
@@ -244,19 +265,23 @@ fn outdated(
 }
 
 /// [`outdated`] for the present fences and vehicles.
-pub(super) async fn pending_change(node: &Node) -> Result<Option<log::PutFences>, FenceLimitError> {
+pub(super) async fn pending_change(
+    node: &Node,
+    changed: Option<Arc<Tenant>>,
+) -> Result<Option<log::PutFences>, FenceLimitError> {
     let (fences, vehicles) = {
         let meta = node.cluster.meta.lock();
         (meta.fences().clone(), meta.vehicles().clone())
     };
     let accounts = Arc::clone(node.broker.auth.cluster());
-    runtime::blocking(move || outdated(&fences, &vehicles, &accounts)).await
+    runtime::blocking(move || outdated(&fences, &vehicles, &accounts, changed.as_ref())).await
 }
 
-/// Gives each fence the present members of its groups. Returns when all shards have them.
-pub(crate) async fn update(node: &Node) -> Result<(), GroupMembersError> {
+/// Updates the fences of groups after a change of vehicles in `scope`. Returns when all shards have
+/// the new members.
+pub(crate) async fn update(node: &Node, scope: &Scope) -> Result<(), GroupMembersError> {
     for _ in 0..ATTEMPTS_MAX {
-        let Some(change) = pending_change(node).await? else {
+        let Some(change) = pending_change(node, scope.tenant().cloned()).await? else {
             return Ok(());
         };
         let changed = node.cluster.groups.change_fences(change).await;
@@ -282,7 +307,7 @@ mod tests {
             "type": "Feature", "id": "yard", "properties": { "radius_m": 5, PROPERTY: ["North"] },
             "geometry": { "type": "Point", "coordinates": [25, 60] },
         });
-        let nobody = DevicesByGroup(HashMap::new()).members(vec!["North".to_owned()], None);
+        let nobody = DevicesByGroup::new(meta.vehicles()).members(vec!["North".to_owned()], None);
         let accounts = ClusterAccounts::default();
         let record = log::FenceRecord {
             id: "yard".to_owned(),
@@ -309,10 +334,10 @@ mod tests {
                 ..Default::default()
             };
             meta.apply(&entry, &mut store);
-            let update = outdated(meta.fences(), meta.vehicles(), &accounts).unwrap();
+            let update = outdated(meta.fences(), meta.vehicles(), &accounts, None).unwrap();
             meta.apply(&put(update), &mut store);
             assert_eq!(
-                outdated(meta.fences(), meta.vehicles(), &accounts).unwrap(),
+                outdated(meta.fences(), meta.vehicles(), &accounts, None).unwrap(),
                 None
             );
             let (record, fence) = meta.fences().get("yard").unwrap();

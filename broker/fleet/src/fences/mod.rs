@@ -2,6 +2,7 @@
 
 pub mod groups;
 pub mod limits;
+mod members;
 pub mod owners;
 mod repair;
 

@@ -90,7 +90,7 @@ impl Duty for FenceRepair {
             put(lead, change).await?;
         }
         if self.due.is_some() {
-            match groups::pending_change(&self.node).await? {
+            match groups::pending_change(&self.node, None).await? {
                 Some(change) => put(lead, change).await?,
                 None => self.checked = self.due,
             }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 
 use meridian_auth::Scope;
-use meridian_geo_engine::{DeviceView, device_name};
+use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
-use meridian_queries::device_list::DeviceSelection;
+use meridian_queries::device_list::{DeviceSelection, KeyedDevices};
 use meridian_queries::questions::QueryFailure;
+use meridian_raft::long_work;
 use meridian_shard::DeviceKeys;
 
 use super::assignments::{Assignment, DescribedDevice};
@@ -52,11 +53,19 @@ impl ReportVehicles<'_> {
         scope: &Scope,
         days: &ReportDays,
     ) -> Result<ChosenVehicles, QueryFailure> {
+        let mut devices = Vec::new();
+        let add = |key, view| devices.push((key, view));
+        DeviceSelection::all(scope).for_each(node, add).await?;
+        Ok(long_work(usize::MAX, || self.choose(node, devices, days)))
+    }
+
+    fn choose(&self, node: &Node, devices: KeyedDevices, days: &ReportDays) -> ChosenVehicles {
         let (known, keys) = (&node.vehicles().all(), node.cluster.agreed.device_keys());
         let (mut chosen, mut present) = (ChosenVehicles::new(), BTreeMap::new());
         let (listed_keys, listed_ids) = self.keys_and_ids(keys);
         let (mut used_ids, mut shared_ids) = (HashSet::new(), HashSet::new());
-        let visit = |key: String, view: DeviceView| {
+        let names = self.names();
+        for (key, view) in devices {
             let device = DescribedDevice {
                 key: &key,
                 region: &view.region,
@@ -69,10 +78,9 @@ impl ReportVehicles<'_> {
                 present.insert(key.clone(), now);
             }
             let mut assignments = device.assignments(days);
-            assignments.retain(|one| self.allows(&one.vehicle));
+            assignments.retain(|one| self.allows(&one.vehicle, &names));
             chosen.insert(key, assignments);
-        };
-        DeviceSelection::all(scope).for_each(node, visit).await?;
+        }
         keep_apart(&mut chosen, &mut present, &shared_ids);
         if let Self::Listed(listed) = self
             && !listed.devices.is_empty()
@@ -83,7 +91,7 @@ impl ReportVehicles<'_> {
             }
         }
         chosen.retain(|_, assignments| !assignments.is_empty());
-        Ok(chosen)
+        chosen
     }
 
     fn keys_and_ids(&self, rule: DeviceKeys) -> (HashSet<String>, HashSet<&str>) {
@@ -100,20 +108,61 @@ impl ReportVehicles<'_> {
         (keys, ids)
     }
 
-    fn allows(&self, vehicle: &VehicleReport) -> bool {
+    fn names(&self) -> ScheduleNames {
+        match self {
+            Self::Matching(choice) => ScheduleNames::new(choice.devices),
+            Self::Listed(_) => ScheduleNames::default(),
+        }
+    }
+
+    fn allows(&self, vehicle: &VehicleReport, names: &ScheduleNames) -> bool {
         match self {
             Self::Listed(ListedVehicles { group, driver, .. }) => {
                 (group.is_none() || *group == vehicle.group.as_deref())
                     && (driver.is_none() || *driver == vehicle.driver.as_deref())
             }
-            Self::Matching(choice) => choice.has(&KnownVehicle {
-                region: vehicle.region.clone(),
-                device: vehicle.device.clone(),
-                name: vehicle.name.clone(),
-                plate: vehicle.plate.clone(),
-                group: vehicle.group.clone(),
-            }),
+            Self::Matching(choice) => names.allow(
+                choice,
+                &KnownVehicle {
+                    region: vehicle.region.clone(),
+                    device: vehicle.device.clone(),
+                    name: vehicle.name.clone(),
+                    plate: vehicle.plate.clone(),
+                    group: vehicle.group.clone(),
+                },
+            ),
         }
+    }
+}
+
+/// The devices of a schedule. Most are exact names, which need not be compared with each vehicle.
+#[derive(Default)]
+struct ScheduleNames {
+    /// In lower case.
+    exact: HashSet<String>,
+    patterns: Vec<String>,
+}
+
+impl ScheduleNames {
+    fn new(devices: &[String]) -> Self {
+        let all = devices.iter().map(|name| name.to_lowercase());
+        let (patterns, exact): (Vec<_>, _) = all.partition(|name| name.contains(['*', '?']));
+        ScheduleNames {
+            exact: exact.into_iter().collect(),
+            patterns,
+        }
+    }
+
+    /// The same as [`VehicleChoice::has`], for a choice with these names.
+    fn allow(&self, choice: &VehicleChoice<'_>, vehicle: &KnownVehicle) -> bool {
+        let with_region = format!("{}/{}", vehicle.region, vehicle.device);
+        let mut names = [&vehicle.device, &with_region]
+            .into_iter()
+            .chain(&vehicle.name);
+        let is_named = choice.devices.is_empty()
+            || names.any(|name| self.exact.contains(&name.to_lowercase()));
+        let devices = if is_named { &[][..] } else { &self.patterns };
+        (is_named || !devices.is_empty()) && VehicleChoice { devices, ..*choice }.has(vehicle)
     }
 }
 
@@ -142,5 +191,43 @@ fn keep_same_vehicles(chosen: &mut ChosenVehicles, present: &BTreeMap<String, Ve
             let may_be_same = |now: &VehicleReport| now.plate.is_none() || vehicle.plate.is_none();
             ids.contains(&vehicle.vehicle_id) || present.get(key).is_some_and(may_be_same)
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_patterns_of_a_schedule_are_compared_with_each_vehicle() {
+        let vehicle = KnownVehicle {
+            region: "hel".to_owned(),
+            device: "Van-7".to_owned(),
+            name: Some("Anna".to_owned()),
+            ..KnownVehicle::default()
+        };
+        for (list, patterns) in [
+            ("", 0),
+            ("bus", 0),
+            ("bus vAN-7", 0),
+            ("HEL/van-7", 0),
+            ("anna b*", 1),
+            ("bus v?n*", 1),
+            ("bus c*", 1),
+        ] {
+            let devices = Vec::from_iter(list.split_whitespace().map(str::to_owned));
+            let choice = VehicleChoice {
+                devices: &devices,
+                groups: &[],
+                regions: &[],
+            };
+            let names = ScheduleNames::new(&devices);
+            assert_eq!(names.patterns.len(), patterns, "{list}");
+            assert_eq!(
+                names.allow(&choice, &vehicle),
+                choice.has(&vehicle),
+                "{list}"
+            );
+        }
     }
 }

@@ -207,7 +207,9 @@ impl ReportReader<'_> {
         let fences = VisibleFences::read(self.node, self.scope);
         let chosen = self.rules.fence.as_ref().and_then(|id| fences.get(id));
         match chosen.filter(|_| self.kind == ReportKind::Visits) {
-            Some((_, fence)) => NewFence::find(self.node, Arc::clone(fence), self.period()).await,
+            Some((_, fence)) => {
+                NewFence::find(self.node, self.scope, Arc::clone(fence), self.period()).await
+            }
             None => Ok(None),
         }
     }

@@ -9,6 +9,7 @@ use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_queries::device_list::{is_found_by, is_in_group};
 use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
+use meridian_queries::selected_keys::keys_of_scope;
 use meridian_shard::vehicles::Vehicle;
 
 use super::fields::VehicleField;
@@ -54,8 +55,9 @@ pub async fn list(
     let (mut found, mut next) = (Vec::new(), Some(after));
     while let Some(after) = next.filter(|_| found.len() < count) {
         let (vehicles, text, group) = (all.clone(), text.clone(), group.clone());
+        let own = keys_of_scope(node, scope);
         let search = move || {
-            let matching = vehicles.after(&after).filter(|(key, vehicle)| {
+            let matching = vehicles.among(&own, &after).filter(|(key, vehicle)| {
                 is_in_group(group.as_deref(), Some(vehicle))
                     && is_found_by(&text, device_name(key), Some(vehicle))
             });
@@ -121,12 +123,13 @@ pub fn of_device(node: &Node, key: &str, device: &DeviceView) -> Option<Arc<Vehi
 /// All vehicles as a CSV file.
 pub async fn export(node: &Node, scope: &Scope, separator: u8) -> Result<Vec<u8>, VehicleError> {
     let all = store::all(node);
-    let vehicles = all.clone();
-    let keys = move || Vec::from_iter(vehicles.after("").map(|(key, _)| key.to_owned()));
+    let (vehicles, own) = (all.clone(), keys_of_scope(node, scope));
+    let keys = move || Vec::from_iter(vehicles.among(&own, "").map(|(key, _)| key.to_owned()));
     let keys = runtime::blocking(keys).await;
     let devices = SeenVehicles::read(node, scope, keys).await?;
+    let own = keys_of_scope(node, scope);
     let write = move || {
-        let seen = all.after("");
+        let seen = all.among(&own, "");
         let seen = seen.filter(|(key, vehicle)| devices.has(key, vehicle));
         csv_file::write(
             seen.map(|(key, vehicle)| (device_name(key), vehicle)),

@@ -165,8 +165,9 @@ async fn write(
     if let Some(tenant) = tenant {
         check_share(node, tenant, &known, added)?;
     }
-    let room = check_limits(&known, &changes, added)
-        .and_then(|()| groups::check_room(node, &changes).map_err(VehicleChangeError::FenceLimit));
+    let room = check_limits(&known, &changes, added).and_then(|()| {
+        groups::check_room(node, scope, &changes).map_err(VehicleChangeError::FenceLimit)
+    });
     // The reasons count the vehicles and fences of all tenants.
     room.map_err(|error| match tenant {
         Some(_) => VehicleChangeError::NoRoom,
@@ -182,10 +183,12 @@ async fn write(
         .map_err(VehicleChangeError::Unknown)?;
     for _ in 0..CATCH_UP_ATTEMPTS_MAX {
         if meta.catch_up().await {
-            return groups::update(node).await.map_err(|error| match tenant {
-                Some(_) => VehicleChangeError::FencesFollowLater,
-                None => VehicleChangeError::FencesOutdated(error),
-            });
+            return groups::update(node, scope)
+                .await
+                .map_err(|error| match tenant {
+                    Some(_) => VehicleChangeError::FencesFollowLater,
+                    None => VehicleChangeError::FencesOutdated(error),
+                });
         }
     }
     // The change is made, and the leader of the meta group updates the fences.

@@ -328,7 +328,9 @@ impl Publishing<'_> {
     ) -> Result<(), PublicationRefusal> {
         let (broker, tenant) = (self.scope.broker, self.scope.context.tenant.as_ref());
         if let Some(of_client) = tenant {
-            self.rates.throttle.wait_until(of_client.take_rate());
+            self.rates
+                .throttle
+                .wait_until(of_client.take_rate(&broker.tracking, message));
         }
         // A client that may not publish for a device must not use up the rate of that device.
         if !facts.is_authorized {

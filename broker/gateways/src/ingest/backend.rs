@@ -186,6 +186,11 @@ impl IngestBackend {
         self.broker.rights(client_id, user, own).0
     }
 
+    /// Counts a message in the rate of a tenant. If that uses up the rate, the next one is refused.
+    pub(super) fn take_tenant_rate(&self, of_client: &ClientTenant, message: &RoutedMessage) {
+        let _ready = of_client.take_rate(&self.broker.tracking, message);
+    }
+
     /// Counts a publication of `bytes` bytes. If the device or its user publishes too fast, the
     /// publication is not counted, and the time until the next one is returned.
     pub(super) fn take_rate(&self, sender: &DevicePublisher, bytes: usize) -> Result<(), Duration> {

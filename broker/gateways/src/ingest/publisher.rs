@@ -55,8 +55,7 @@ impl IngestPublisher {
             HttpProblem::too_many(detail).retry_after(wait)
         })?;
         if let Some(of_client) = &sender.tenant {
-            // `check_limits` refuses the next message if this one has used up the rate.
-            let _ready = of_client.take_rate();
+            self.backend.take_tenant_rate(of_client, &message);
         }
         let published = self.backend.publish(message).await;
         if let (Some(of_client), Ok(())) = (&sender.tenant, &published) {

@@ -27,6 +27,7 @@ impl NewFence {
     /// `None` if an alert shows that the fence is older than the period. A fence has no date.
     pub async fn find(
         node: &Node,
+        scope: &Scope,
         fence: Arc<Fence>,
         period: TimeRange,
     ) -> Result<Option<Self>, HistoryQueryError> {
@@ -45,7 +46,7 @@ impl NewFence {
             return Ok(None);
         }
         let envelopes = Area::Fence(&fence).envelopes();
-        let near = devices_near(node, period.since_ms..=period.until_ms, envelopes).await?;
+        let near = devices_near(node, scope, period.since_ms..=period.until_ms, envelopes).await?;
         let index = Arc::new(FenceIndex::new(vec![fence]));
         Ok(Some(NewFence {
             index,

@@ -74,7 +74,7 @@ pub async fn run(
     };
     let fences = stored::read(node, parse).await?;
     let now_ms = wall_ms();
-    let mut devices = devices_near(node, since_ms..=now_ms, envelopes(&fences)).await?;
+    let mut devices = devices_near(node, scope, since_ms..=now_ms, envelopes(&fences)).await?;
     // The answer counts the devices that were left out.
     devices.retain(|key| scope.tenant().is_none_or(|tenant| has_device(tenant, key)));
     let (settings, scope) = (node.cluster.agreed.settings().in_log(), scope.clone());

@@ -12,6 +12,7 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::VisibleFences;
 use crate::device_list::DeviceSelection;
 use crate::questions::QueryFailure;
 
@@ -42,8 +43,13 @@ pub async fn compare(
     scope: &Scope,
     change: log::PutFences,
 ) -> Result<FenceTrial, QueryFailure> {
-    let present = node.cluster.meta.lock().fences().clone();
-    let index = move || Arc::new(indexes(present.iter().cloned().collect(), &change));
+    let present = VisibleFences::read(node, scope);
+    let index = move || {
+        Arc::new(indexes(
+            present.iter().map(|(_, fence)| Arc::clone(fence)).collect(),
+            &change,
+        ))
+    };
     let indexes = runtime::blocking(index).await;
     let selection = DeviceSelection::all(scope);
     let (mut listed, mut affected) = (Vec::new(), 0usize);
@@ -89,8 +95,9 @@ fn indexes(present: Vec<Arc<Fence>>, change: &log::PutFences) -> [FenceIndex; 2]
 /// fences.
 fn change_of(key: &str, device: &DeviceView, indexes: &[FenceIndex; 2]) -> Option<AffectedDevice> {
     let [now, inside] = indexes.each_ref().map(|index| {
-        let around =
-            index.containing_where(device.last.at, |fence| fence.concerns(&device.region, key));
+        let around = index.containing_where(&device.region, device.last.at, |fence| {
+            fence.concerns(&device.region, key)
+        });
         let ids = around.fences.iter().map(|fence| fence.id());
         ids.collect::<Vec<&str>>()
     });

@@ -61,7 +61,7 @@ pub async fn in_area(
     part: AreaPart<'_>,
 ) -> Result<Vec<Located>, HistoryQueryError> {
     let (times, count) = (part.since_ms..=at_ms, part.count);
-    let mut devices = devices_near(node, at_ms..=at_ms, area.area().envelopes()).await?;
+    let mut devices = devices_near(node, scope, at_ms..=at_ms, area.area().envelopes()).await?;
     devices.retain(|device| **device > *part.after);
     let scope = scope.clone();
     let find = move |history: &HistoryReader<'_>| {

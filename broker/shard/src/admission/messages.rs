@@ -3,7 +3,7 @@
 //! `publish ─► decode ─► **messages** ─► fixes and statuses`. A fix with an impossible place or
 //! time, or one that was sent before, is no position. Its alarm, ignition and battery still count.
 
-use meridian_geo_engine::{Fix, RejectReason, Status, alarm_id, position_id};
+use meridian_geo_engine::{RejectReason, Status, alarm_id, position_id};
 
 use super::{DAY_MS, FixVerdict, Judged, NewFixes, corrected_ms};
 use crate::convert::status_to_log;
@@ -15,7 +15,7 @@ use crate::shard::ShardState;
 const CLOCK_MS_MIN: i64 = 978_307_200_000;
 /// A device stores no position for longer than this. An older time comes from a clock that has
 /// begun anew.
-const STORED_MS_MAX: i64 = 365 * DAY_MS;
+pub(super) const STORED_MS_MAX: i64 = 365 * DAY_MS;
 
 /// A status, and the id of its alarm.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,11 +45,16 @@ impl Heard {
 impl NewFixes<'_> {
     /// Corrects the times of the fixes, and removes those that are no positions. Returns their
     /// results. `before` is the last trusted fix of the device.
-    pub(super) fn check(&mut self, state: &ShardState, before: Option<Front>) -> Vec<Judged> {
+    pub(super) fn check(
+        &mut self,
+        state: &ShardState,
+        before: Option<Front>,
+        later_ms: &[i64],
+    ) -> Vec<Judged> {
         let mut judged = Vec::new();
         let counts_messages = state.counts_messages();
         if counts_messages {
-            self.set_clock(before, &mut judged);
+            self.set_clock(before, later_ms, &mut judged);
         }
         let (now_ms, max_future_ms) = (self.now_ms, self.max_future_ms);
         let statuses = &mut self.statuses;
@@ -76,20 +81,21 @@ impl NewFixes<'_> {
     }
 
     /// Gives fixes with an impossible time that of their arrival. Their distances in time stay.
-    fn set_clock(&mut self, before: Option<Front>, judged: &mut Vec<Judged>) {
+    fn set_clock(&mut self, before: Option<Front>, later_ms: &[i64], judged: &mut Vec<Judged>) {
         let now_ms = self.now_ms;
         let is_live = |before: &Front| before.ts_ms > now_ms.saturating_sub(STORED_MS_MAX);
         let live = before.filter(is_live);
-        let is_impossible = |fix: &Fix| {
-            let is_before = |live: Front| fix.ts_ms < live.ts_ms.saturating_sub(STORED_MS_MAX);
-            corrected_ms(fix.ts_ms, before, now_ms).is_none()
-                && (fix.ts_ms < CLOCK_MS_MIN || live.is_some_and(is_before))
+        let is_impossible = |ts_ms: i64| {
+            let is_before = |live: Front| ts_ms < live.ts_ms.saturating_sub(STORED_MS_MAX);
+            corrected_ms(ts_ms, before, now_ms).is_none()
+                && (ts_ms < CLOCK_MS_MIN || live.is_some_and(is_before))
         };
-        let impossible = self.fixes.iter().filter(|fix| is_impossible(fix));
-        let Some(newest_ms) = impossible.map(|fix| fix.ts_ms).max() else {
+        let times = self.fixes.iter().map(|fix| fix.ts_ms);
+        let times = times.chain(later_ms.iter().copied());
+        let Some(newest_ms) = times.filter(|ts_ms| is_impossible(*ts_ms)).max() else {
             return;
         };
-        for fix in self.fixes.iter_mut().filter(|fix| is_impossible(fix)) {
+        for fix in self.fixes.iter_mut().filter(|fix| is_impossible(fix.ts_ms)) {
             fix.ts_ms = now_ms - (newest_ms - fix.ts_ms);
             judged.push(Judged::new(fix, FixVerdict::Clocked));
         }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
+use meridian_geo_engine::KeySelection;
 use meridian_geo_engine::device_name;
 use meridian_proto::v1;
 use prost::Message as _;
@@ -189,9 +190,11 @@ impl HistoryReader<'_> {
 
     /// The keys of the devices that may have been in one of `envelopes` in a range of times, as far
     /// as their periods are closed. See [`crate::ShardState::open_devices_near`] for the others.
+    /// Keys that are not `selected` may be left out.
     #[must_use]
     pub fn closed_devices_near(
         &self,
+        selected: &KeySelection,
         times: RangeInclusive<i64>,
         envelopes: &[[f64; 4]],
     ) -> BTreeSet<String> {
@@ -201,8 +204,10 @@ impl HistoryReader<'_> {
         let keys_of = |starts_ms| below(keys::of_period(keys::PERIOD, starts_ms));
         self.for_each_period(&starts, &keys_of, &mut |starts_ms, of_day| {
             let prefix = keys::of_period(keys::PERIOD, starts_ms);
-            for shard in &of_day.0 {
-                shard.scan(&prefix, |key, value| {
+            let scans = selected.beginnings().into_iter();
+            let scans = scans.flat_map(|start| of_day.0.iter().map(move |shard| (shard, start)));
+            for (shard, start) in scans {
+                shard.scan(&[&prefix[..], start.as_bytes()].concat(), |key, value| {
                     if overlaps(decoded::<log::PeriodExtent>(value).extent, envelopes)
                         && at_ms.is_none_or(|at_ms| {
                             overlaps(extent_at(&decoded(value), starts_ms, at_ms), envelopes)

@@ -53,6 +53,12 @@ impl ShardState {
         self.engine.needs_review(device)
     }
 
+    /// See [`meridian_geo_engine::GeoEngine::review_work`].
+    #[must_use]
+    pub fn review_work(&self, device: &str) -> usize {
+        self.engine.review_work(device)
+    }
+
     /// Whether a device counts as inside one of these fences, although its last position may be
     /// outside.
     #[must_use]

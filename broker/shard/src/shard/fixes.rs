@@ -64,7 +64,7 @@ impl ShardState {
         engine.report_every_exit(fixes.report_every_exit);
         let part = Some(fixes.part).filter(|part| *part != 0);
         // The device sends a large message again as a whole, though parts of it are here.
-        let is_known = part.is_some_and(|part| self.engine.has_received(&key, part));
+        let is_known = part.is_some_and(|part| self.has_part(&key, part, fixes.sliced));
         let mut pending;
         if is_known {
             pending = self.take_suppressed(&key, fixes.pending.as_ref(), writes);
@@ -84,7 +84,7 @@ impl ShardState {
             if self.counts_messages() {
                 self.hear(&publish, &fixes.statuses, writes, effects);
             }
-            self.engine.receive(&key, part);
+            self.note_part(&key, part, fixes.sliced);
         }
         if !fixes.outliers.is_empty() {
             let outliers = fixes.outliers.iter().filter_map(fix_from_log);
@@ -100,6 +100,20 @@ impl ShardState {
         }
         self.save_device(&key, writes);
         Reply::Done
+    }
+
+    fn has_part(&self, key: &str, part: u64, is_slice: bool) -> bool {
+        match is_slice {
+            true => self.engine.missing_up_to(key, part) == Some(0),
+            false => self.engine.has_received(key, part),
+        }
+    }
+
+    fn note_part(&mut self, key: &str, part: Option<u64>, is_slice: bool) {
+        match part {
+            Some(slice) if is_slice => self.engine.receive_slice(key, slice),
+            _ => self.engine.receive(key, part),
+        }
     }
 
     /// Whether a device has changed its shard again since it had done so `moves` times.

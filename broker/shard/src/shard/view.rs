@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use meridian_geo_engine::{
-    Area, AreaPage, DeviceView, Fix, PositionCache, Residence, Status, Verdict,
+    Area, AreaPage, DeviceView, Fix, KeySelection, PositionCache, Residence, Status, Verdict,
 };
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_mqtt::topic_map::ScanCursor;
@@ -103,11 +103,11 @@ impl ShardState {
         self.engine.outliers(device)
     }
 
-    /// Whether this part of a large message of the device is applied; see [`log::Fixes::part`].
+    /// See [`meridian_geo_engine::GeoEngine::missing_up_to`].
     #[must_use]
-    pub fn has_received(&self, device: &str, part: u64) -> bool {
+    pub fn missing_up_to(&self, device: &str, slice: u64) -> Option<usize> {
         self.expect_replica();
-        self.engine.has_received(device, part)
+        self.engine.missing_up_to(device, slice)
     }
 
     /// Updates the position that queries on this replica see, after a fix was suppressed. Does
@@ -387,6 +387,7 @@ impl ShardState {
     #[must_use]
     pub fn positions_in_fence(
         &self,
+        keys: &KeySelection,
         id: &str,
         after: &str,
         limit: usize,
@@ -397,6 +398,8 @@ impl ShardState {
             return AreaPage::default();
         };
         let area = Area::Fence(fence);
-        self.engine.positions().page(area, after, limit, visits)
+        self.engine
+            .positions()
+            .page_among(keys, area, after, limit, visits)
     }
 }

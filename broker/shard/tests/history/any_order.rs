@@ -211,7 +211,11 @@ fn assert_last_points_are_found(fleet: &Fleet, device: &str) {
         .map(f64::from)];
         let shards = fleet.shards.iter();
         let mut open = shards.flat_map(|shard| shard.state.open_devices_near(until_ms, &spot));
-        let closed = history.closed_devices_near(until_ms..=until_ms, &spot);
+        let closed = history.closed_devices_near(
+            &meridian_geo_engine::KeySelection::ALL,
+            until_ms..=until_ms,
+            &spot,
+        );
         assert!(
             closed.contains(device) || open.any(|open| *open == *device),
             "{device} at {until_ms}"

@@ -394,7 +394,11 @@ fn a_search_by_place_leaves_out_a_device_that_was_there_at_another_time_of_the_h
         let spot = [[25e7, lat_e7, 25e7, lat_e7]];
         fleet
             .history()
-            .closed_devices_near(at_ms..=at_ms, &spot)
+            .closed_devices_near(
+                &meridian_geo_engine::KeySelection::ALL,
+                at_ms..=at_ms,
+                &spot,
+            )
             .contains("truck")
     };
     assert_eq!([5, 20, 40].map(is_found), [false, true, false]);

@@ -201,6 +201,31 @@ fn the_memory_of_changes_is_limited_without_the_thread() {
 }
 
 #[test]
+fn a_small_change_does_not_wait_for_the_long_write_of_another_group() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    let collected = &storage.inner.collected;
+    let (large, small) = (collected.of("large"), collected.of("small"));
+    // Neither group can be written while the turns are held.
+    let turns = (large.turn.lock(), small.turn.lock());
+    std::thread::scope(|threads| {
+        let value = vec![1; super::COLLECTED_BYTES_MAX];
+        let (storage, (done, has_ended)) = (&storage, std::sync::mpsc::channel());
+        threads.spawn(move || change(storage, "large", |writes| writes.put(b"k", &value)));
+        while collected.bytes() == 0 {
+            std::thread::yield_now();
+        }
+        threads.spawn(move || {
+            change(storage, "small", |writes| writes.put(b"k", b"v"));
+            done.send(()).expect("the test waits");
+        });
+        let ended = has_ended.recv_timeout(Duration::from_secs(30));
+        drop(turns);
+        assert_eq!(ended, Ok(()));
+    });
+}
+
+#[test]
 fn a_deleted_group_gets_none_of_its_last_changes_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let storage = open(&folder);

@@ -197,6 +197,8 @@ impl IncomingCommands {
 fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
     use log::command::Body;
     match (&proposal.command, &proposal.waiter) {
+        // The next slice of its tenant waits for it.
+        (Body::Fixes(fixes), _) if fixes.sliced => false,
         (Body::Publish(_) | Body::Fixes(_), waiter) => match waiter.publisher() {
             Some((session, _)) => session.publishes_seldom(),
             None => ticks.due_from_peer(proposal.arrived).is_some(),
