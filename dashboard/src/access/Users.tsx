@@ -61,12 +61,10 @@ function UserImport({ onDone }: { onDone: (result: string) => void }) {
     regions: t('access.regions'),
   };
   const summary = ({ users }: ImportedUsers) => t('file.counts', users);
-  const objection = ({ short_passwords: [name] }: ImportedUsers) =>
-    name && `${name}: ${t('access.passwordLength', { count: PASSWORD_CHARS_MIN })}`;
   return (
     <FileImport<ImportedUsers>
       path="users"
-      {...{ labels, tenant, summary, objection }}
+      {...{ labels, tenant, summary }}
       onDone={(result) => onDone(`${t('table.imported')} ${summary(result)}`)}
     >
       <p className="quiet">

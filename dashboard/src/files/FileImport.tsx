@@ -21,8 +21,6 @@ interface Props<T> extends Pick<ChoiceProps, 'labels'> {
   tenant?: string;
   /** The effect that the import will have. */
   summary: (trial: T) => string;
-  /** A reason not to import a file that the node would take. */
-  objection?: (trial: T) => string | undefined;
   onDone: (result: T) => Promise<void> | void;
   /** Further fields and notes of the dialog. */
   children?: ReactNode;
@@ -79,7 +77,7 @@ function Preview<T extends { preview?: FilePreview }>(
   const preview = trial.data?.preview;
   const objection = preview?.mistake_count
     ? t('file.unsettled')
-    : trial.data && props.objection?.(trial.data);
+    : undefined;
   const isBusy = trial.isFetching || store.isPending;
   const problem = trial.error ?? store.error;
   const shown = preview && { preview, labels, choices, onChange: setChoices };

@@ -14,6 +14,7 @@ export interface LineMistake {
   first_line?: number;
   /** The device, the group or the column that the value resembles. */
   known?: string;
+  min?: number;
   title?: string;
   cause?: string;
   readings?: { encoding: string; text: string }[];
@@ -32,6 +33,7 @@ export function mistakeInWords(
   const icons = ICONS.map((icon) => t(`icon.${icon}`)).join(', ');
   const needed = Object.values(labels)[0]!;
   const fault = t(key, {
+    min: mistake.min ?? 0,
     value,
     max,
     known,
