@@ -214,6 +214,8 @@ def call_for_operators(api):
     api("replaySink", "log", body={"from": 0})
     api("testSink", "log")
     api("verifyShard", "hel")
+    api("scrub")
+    api("giveUpArchivedDay", body={"shard": "hel", "day": "2026-01-02"}, status=[404])
     assert api("reload")["data"]
     changes = [("addRegion", "oulu", 2), ("removeRegion", "oulu", 1), ("splitShard", "hel", 2)]
     for change, name, count in changes:

@@ -3,6 +3,7 @@
 import { useEffect, useState } from 'react';
 
 import type { Reach } from './api/failover';
+import { missingShards } from './api/missingShards';
 import type { Alert } from './api/types';
 import { arrivalOf } from './alerts/unseen';
 import { isAnnounced, sentence } from './alerts/words';
@@ -18,12 +19,18 @@ export function Banners({ reach }: { reach: Reach }) {
   const { session } = useShared();
   const { t } = useWords();
   const problem = useValue(session.problem);
+  const missing = useValue(missingShards);
   const isNew = useValue(newVersion);
   return (
     <div className="banners">
       {reach !== 'answers' && (
         <p className="banner bad" role="alert">
           {t(`reach.${reach}`)}
+        </p>
+      )}
+      {missing && (
+        <p className="banner bad" role="alert">
+          {t('missingShards', { names: missing })}
         </p>
       )}
       {problem && problem.status !== 401 && (

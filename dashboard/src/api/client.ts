@@ -2,6 +2,7 @@
 //
 // page ─► **client** ─► /api/v1. Each call has the token of the session, if there is one.
 
+import { noteMissingShards } from './missingShards';
 import { token } from './token';
 import type { Page } from './types';
 
@@ -90,7 +91,10 @@ async function send(url: string, options: Options): Promise<Response> {
     throw new Unreachable(error instanceof Error ? error.message : String(error));
   }
   tell(true);
-  if (response.ok) return response;
+  if (response.ok) {
+    noteMissingShards(url, response.headers);
+    return response;
+  }
   const problem = (await response.json().catch(() => ({}))) as { detail?: string; field?: string };
   const detail = problem.detail ?? response.statusText;
   throw new Refused(response.status, detail, problem.field, problem);

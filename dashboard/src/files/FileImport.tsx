@@ -75,9 +75,7 @@ function Preview<T extends { preview?: FilePreview }>(
     networkMode: 'always',
   });
   const preview = trial.data?.preview;
-  const objection = preview?.mistake_count
-    ? t('file.unsettled')
-    : undefined;
+  const objection = preview?.mistake_count ? t('file.unsettled') : undefined;
   const isBusy = trial.isFetching || store.isPending;
   const problem = trial.error ?? store.error;
   const shown = preview && { preview, labels, choices, onChange: setChoices };

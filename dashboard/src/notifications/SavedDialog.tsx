@@ -141,6 +141,7 @@ function Item<T extends { name: string }>({ kind, saved, onEdit, onRemoved }: It
     <li aria-label={saved.settings.name}>
       <h3>{saved.settings.name}</h3>
       <p className="quiet">{kind.describe(saved.settings)}</p>
+      {saved.by && <p className="quiet">{t('notice.by', { user: saved.by })}</p>}
       <div className="tools">
         <button type="button" onClick={onEdit}>
           {t('notice.edit')}

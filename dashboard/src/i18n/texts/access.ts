@@ -69,7 +69,8 @@ export const en = {
   'access.tenants.about':
     'Each tenant sees its own regions, vehicles, fences and users. It also sees your fences that name one of its regions, or no region at all.',
   'access.tenants.new': 'New tenant',
-  'access.tenants.removal': 'Its name and its regions can never be used again.',
+  'access.tenants.removal':
+    'Its rules, jobs and descriptions of vehicles are deleted. Its name and its regions can never be used again.',
   tenant: 'Tenant',
   'tenant.none': 'No tenant',
   'tenant.name': 'Small letters, digits and -',
@@ -169,7 +170,8 @@ export const de: typeof en = {
   'access.tenants.about':
     'Jeder Mandant sieht seine eigenen Regionen, Fahrzeuge, Zonen und Benutzer. Er sieht auch Ihre Zonen, die eine seiner Regionen oder gar keine Region nennen.',
   'access.tenants.new': 'Neuer Mandant',
-  'access.tenants.removal': 'Sein Name und seine Regionen können nie wieder verwendet werden.',
+  'access.tenants.removal':
+    'Seine Regeln, Aufträge und Fahrzeugbeschreibungen werden gelöscht. Sein Name und seine Regionen können nie wieder verwendet werden.',
   tenant: 'Mandant',
   'tenant.none': 'Kein Mandant',
   'tenant.name': 'Kleinbuchstaben, Ziffern und -',
@@ -269,7 +271,8 @@ export const es: typeof en = {
   'access.tenants.about':
     'Cada organización ve sus propias regiones, vehículos, zonas y usuarios. También ve las zonas del proveedor que indican una de sus regiones, o ninguna región.',
   'access.tenants.new': 'Nueva organización',
-  'access.tenants.removal': 'Su nombre y sus regiones no podrán volver a usarse.',
+  'access.tenants.removal':
+    'Se borran sus reglas, tareas y descripciones de vehículos. Su nombre y sus regiones no podrán volver a usarse.',
   tenant: 'Organización',
   'tenant.none': 'Sin organización',
   'tenant.name': 'Minúsculas, cifras y -',
@@ -368,7 +371,8 @@ export const fr: typeof en = {
   'access.tenants.about':
     'Chaque organisation voit ses propres régions, véhicules, zones et utilisateurs. Elle voit aussi vos zones qui nomment une de ses régions, ou aucune région.',
   'access.tenants.new': 'Nouvelle organisation',
-  'access.tenants.removal': 'Son nom et ses régions ne pourront plus jamais être utilisés.',
+  'access.tenants.removal':
+    'Ses règles, tâches et descriptions de véhicules sont supprimées. Son nom et ses régions ne pourront plus jamais être utilisés.',
   tenant: 'Organisation',
   'tenant.none': 'Aucune organisation',
   'tenant.name': 'Minuscules, chiffres et -',

@@ -45,7 +45,8 @@ export const en = {
   'fault.wrong_password': 'The password of “{value}” begins or ends with a space, or is too long.',
   'fault.unknown_role':
     'The role of “{value}” must be Viewer, Dispatcher, Operator, Admin or empty.',
-  'fault.short_password': '“{value}” has a role, and needs a password of at least {min} characters.',
+  'fault.short_password':
+    '“{value}” has a role, and needs a password of at least {min} characters.',
   'fault.refused': 'The node refuses “{value}”.',
   'file.preview': 'The first rows',
   'file.sheet': 'Sheet',
@@ -122,7 +123,8 @@ export const de: typeof en = {
     'Das Passwort von „{value}“ beginnt oder endet mit einem Leerzeichen oder ist zu lang.',
   'fault.unknown_role':
     'Die Rolle von „{value}“ muss Betrachter, Disponent, Betreiber, Administrator oder leer sein.',
-  'fault.short_password': '„{value}“ hat eine Rolle und braucht ein Passwort mit mindestens {min} Zeichen.',
+  'fault.short_password':
+    '„{value}“ hat eine Rolle und braucht ein Passwort mit mindestens {min} Zeichen.',
   'fault.refused': 'Der Knoten lehnt „{value}“ ab.',
   'file.preview': 'Die ersten Zeilen',
   'file.sheet': 'Blatt',
@@ -200,7 +202,8 @@ export const es: typeof en = {
     'La contraseña de «{value}» empieza o termina con un espacio, o es demasiado larga.',
   'fault.unknown_role':
     'El rol de «{value}» debe ser Observador, Despachador, Operador, Administrador o quedar vacío.',
-  'fault.short_password': '«{value}» tiene un rol y necesita una contraseña de al menos {min} caracteres.',
+  'fault.short_password':
+    '«{value}» tiene un rol y necesita una contraseña de al menos {min} caracteres.',
   'fault.refused': 'El nodo rechaza «{value}».',
   'file.preview': 'Las primeras filas',
   'file.sheet': 'Hoja',
@@ -277,7 +280,8 @@ export const fr: typeof en = {
     'Le mot de passe de « {value} » commence ou finit par une espace, ou est trop long.',
   'fault.unknown_role':
     'Le rôle de « {value} » doit être Lecteur, Répartiteur, Opérateur, Administrateur ou vide.',
-  'fault.short_password': '« {value} » a un rôle et doit avoir un mot de passe d’au moins {min} caractères.',
+  'fault.short_password':
+    '« {value} » a un rôle et doit avoir un mot de passe d’au moins {min} caractères.',
   'fault.refused': 'Le nœud refuse « {value} ».',
   'file.preview': 'Les premières lignes',
   'file.sheet': 'Feuille',

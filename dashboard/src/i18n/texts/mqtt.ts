@@ -193,8 +193,7 @@ export const de: typeof en = {
   'check.unknownUser':
     'Kein Benutzer hat diesen Namen. Die Antwort gilt nur, wenn ein Zertifikat, ein Token oder ein Dienst ihn bestätigt.',
   'audit.search': 'Benutzer, Aktion oder Objekt',
-  'audit.about':
-    'Die letzten {count} Änderungen. Die Logs der Knoten enthalten alle.',
+  'audit.about': 'Die letzten {count} Änderungen. Die Logs der Knoten enthalten alle.',
   'audit.none': 'Keine Änderung gefunden.',
   'audit.object': 'Objekt',
   'audit.result': 'Ergebnis',
@@ -296,8 +295,7 @@ export const es: typeof en = {
   'check.unknownUser':
     'Ningún usuario tiene este nombre. La respuesta solo vale si lo acredita un certificado, un token o un servicio.',
   'audit.search': 'Usuario, acción u objeto',
-  'audit.about':
-    'Los últimos {count} cambios. Los registros de los nodos los tienen todos.',
+  'audit.about': 'Los últimos {count} cambios. Los registros de los nodos los tienen todos.',
   'audit.none': 'No se ha encontrado ningún cambio.',
   'audit.object': 'Objeto',
   'audit.result': 'Resultado',
@@ -399,8 +397,7 @@ export const fr: typeof en = {
   'check.unknownUser':
     'Aucun utilisateur ne porte ce nom. La réponse ne vaut que si un certificat, un jeton ou un service le prouve.',
   'audit.search': 'Utilisateur, action ou objet',
-  'audit.about':
-    'Les {count} dernières modifications. Les journaux des nœuds les ont toutes.',
+  'audit.about': 'Les {count} dernières modifications. Les journaux des nœuds les ont toutes.',
   'audit.none': 'Aucune modification trouvée.',
   'audit.object': 'Objet',
   'audit.result': 'Résultat',
