@@ -71,7 +71,7 @@ fn every_number_is_refused_outside_its_range_with_key_and_range() {
             let mistakes = mistakes_with(&key, right);
             assert_eq!(mistakes.iter().find(concerns), None, "{key} = {right}");
         }
-        let off_is_wrong = !mistakes_with(&key, "off").is_empty();
+        let off_is_wrong = mistakes_with(&key, "off").iter().any(|one| one.key == key);
         assert_eq!(off_is_wrong, !off, "{key} = off");
         let number = |text: &str| -> f64 {
             let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');

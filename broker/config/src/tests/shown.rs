@@ -70,7 +70,7 @@ fn each_key_is_shown_in_its_section() {
         let pointer = format!("/{key}").replace('.', "/");
         let pointer = pointer.replace("/sinks/", "/sink_keys/");
         let is_shown = |unit| shown.pointer(&format!("{pointer}{unit}")).is_some();
-        let units = ["", "_s", "_m", "_mps", "_pct", "_per_s"];
+        let units = ["", "_s", "_m", "_mps", "_pct", "_per_s", "_per_min"];
         assert!(units.into_iter().any(is_shown), "{key}");
     }
     let expected = json!({
