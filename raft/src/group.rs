@@ -1,7 +1,9 @@
 //! One Raft group on this node.
 
 mod deletion;
+mod generation;
 mod options;
+mod recovery;
 mod scrub;
 mod slot;
 pub(crate) mod stand_in;
@@ -17,6 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+pub use generation::generation_of;
 use meridian_proto::NodeId;
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver as _;

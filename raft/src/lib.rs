@@ -40,7 +40,7 @@ pub use database::sections::Section;
 pub use database::space::{Measure, Space, SpaceLevel, Volume};
 pub use database::succession::{Lineage, Successor};
 pub use database::{OpenError, all_closed};
-pub use group::{AnyGroup, DropError, Group, GroupOptions, OpenGroupError};
+pub use group::{AnyGroup, DropError, Group, GroupOptions, OpenGroupError, generation_of};
 pub use long_work::{long_copy, long_work};
 pub use offline::backup::{ExportRows, LogReplay, Restoration, StoreMoment, export};
 pub use offline::recovery::{StoppedGroup, lacking_groups, recover_as_only_member, stopped_groups};

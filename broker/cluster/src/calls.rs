@@ -32,10 +32,12 @@ use super::node_status::{NodeStatus, WaitReport};
 use super::reads::answer_position;
 use super::replica_release::answer_release;
 use super::requests::{
-    ActivityCall, ChangeCall, ClientsCall, FingerprintsCall, MembershipCall, ReportCall, STARTING,
-    SlowClientsCall, StandingCall, StatusCall, SubscriptionsCall, final_refusal, refusal, refuse,
+    ActivityCall, ChangeCall, ClientsCall, FingerprintsCall, MembershipCall, RecoveryCall,
+    ReportCall, STARTING, SlowClientsCall, StandingCall, StatusCall, SubscriptionsCall,
+    final_refusal, refusal, refuse,
 };
 use super::role_change::check_light_nodes;
+use super::shard_recovery;
 use super::status::own_report;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 
@@ -137,6 +139,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         Body::ReleaseReplica(asked) => {
             v1::ReleaseReplica::write_result(answer_release(&node.placer, from, &asked).await)
         }
+        Body::RecoverShard(step) => recover_shard(node, step).await,
         Body::Membership(_) => MembershipCall::write_result(confirm_membership(node, from)),
         Body::Version(number) => VersionCall::write_reply(tracking.log_format.be_ready_for(number)),
         Body::ReleaseDevice(release) => {
@@ -163,10 +166,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         }
         Body::Status(_) => ReportCall::write_reply(own_report(node)),
         Body::ReadIndex(shard) => ReadIndexCall::write_result(read_index(groups, &shard).await),
-        Body::Hear(client_id) => {
-            drain_connection(&clients.registry, &client_id).await;
-            DrainCall::write_reply(true)
-        }
+        Body::Hear(client_id) => drain_connection(&clients.registry, &client_id).await,
         Body::TakeFingerprints(group) => {
             FingerprintsCall::write_result(take_fingerprints(groups, &group).await.map_err(refusal))
         }
@@ -190,6 +190,12 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
     })
 }
 
+async fn recover_shard(node: &Member, step: v1::RecoverShard) -> reply::Body {
+    // Boxed, so that the future of each request does not grow by this rare one.
+    let offer = Box::pin(shard_recovery::answer(&node.regions, step, None)).await;
+    RecoveryCall::write_result(offer.map_err(refusal))
+}
+
 fn confirm_membership(node: &Member, id: NodeId) -> Result<bool, v1::Refusal> {
     match node.meta.lock().is_removed(id) {
         true => Err(final_refusal(format!(
@@ -204,10 +210,11 @@ fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> Vec<audit::
     crate::stored_audit::newest(node, tenant, &|entry| entry.node == node.meta.id, limit)
 }
 
-async fn drain_connection(registry: &Registry, client_id: &str) {
+async fn drain_connection(registry: &Registry, client_id: &str) -> reply::Body {
     if let Some(session) = registry.get(client_id) {
         session.drain_connection(PREDECESSOR_TIMEOUT).await;
     }
+    DrainCall::write_reply(true)
 }
 
 async fn transfer(

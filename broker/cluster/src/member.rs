@@ -48,7 +48,7 @@ use super::shard_reports::ShardReporter;
 use super::standby::Standby;
 use super::takeover::TakeoverVoter;
 use super::vitals::Vitals;
-use super::{replica_moves, shard_reports};
+use super::{replica_moves, room, shard_recovery, shard_reports};
 
 /// The configuration of a [`Member`].
 pub struct MemberOptions<'a> {
@@ -113,6 +113,8 @@ pub struct Member {
     pub audit: Arc<AuditLog>,
     /// Its lasting problems that do not make it unready.
     pub problems: Problems,
+    /// Held while this node recovers a shard for an operator.
+    pub recovery_turn: Arc<tokio::sync::Mutex<()>>,
     replica_drop_delay: Duration,
     /// Whether the shards run, and the tasks for light nodes do not.
     may_start_replica_tasks: AtomicBool,
@@ -182,6 +184,7 @@ impl Member {
             configured_id: OnceLock::new(),
             audit: Arc::default(),
             problems,
+            recovery_turn: Arc::default(),
             replica_drop_delay: (options.cluster).map_or(Duration::MAX, |of| of.replica_drop_delay),
             may_start_replica_tasks: AtomicBool::new(false),
             readiness,
@@ -190,6 +193,12 @@ impl Member {
 
     /// Lets this node report its shards and move its replicas. All shards must be running.
     pub fn allow_replica_tasks(&self) {
+        // A simulation has no data directories to fill or to lose.
+        if !self.is_alone() && self.groups.backend.storage().is_some() {
+            let (regions, tasks) = (|| Arc::clone(&self.regions), &self.regions.tasks);
+            tasks.spawn(shard_recovery::follow_records(regions()));
+            tasks.spawn(room::run(regions()));
+        }
         self.may_start_replica_tasks.store(true, Ordering::Release);
         self.start_replica_tasks();
     }

@@ -26,10 +26,12 @@ use tokio::sync::watch;
 use super::accepted::accepted;
 use super::balanced::{self, BalancedPlace};
 use super::copies::{copies_of, is_session_shard, light_nodes, may_vote};
+use super::day_sources::keep_sources;
 use super::forks::{forked_groups, present_forks};
 use super::groups::LocalGroups;
 use super::leaving::{keep_last, remove_left};
 use super::links::Links;
+use super::no_room::{candidates, without_room};
 use super::shard_reports::ShardReporter;
 use super::vitals::Vitals;
 
@@ -136,16 +138,18 @@ impl GroupPlacer {
         }
         let placement = self.placement(&meta, group);
         let placement = placement.as_ref();
-        wanted((at, group), nodes, &self.voting(&meta), &unfit, placement)
+        let nodes = candidates(nodes, &without_room(&meta, group));
+        wanted((at, group), &nodes, &self.voting(&meta), &unfit, placement)
     }
 
     /// Returns the voters that a group is to have. They may not vote yet.
     pub fn wanted_voters(&self, meta: &MetaState, group: &str) -> Vec<NodeId> {
         let placement = self.placement(meta, group);
         let (voting, placement) = (self.voting(meta), placement.as_ref());
+        let nodes = candidates(meta.nodes(), &without_room(meta, group));
         // Neither the number of the group nor unfit nodes matter for the voters.
         let (group, unfit) = ((0, group), BTreeSet::new());
-        wanted(group, meta.nodes(), &voting, &unfit, placement).voters
+        wanted(group, &nodes, &voting, &unfit, placement).voters
     }
 
     /// The placement of a group by an operator, or else by the balance.
@@ -160,7 +164,8 @@ impl GroupPlacer {
 
     /// The voters of a group without any placement.
     pub(super) fn voters_by_rule(&self, meta: &MetaState, group: &str) -> Vec<NodeId> {
-        voters(group, meta.nodes(), &self.voting(meta))
+        let nodes = candidates(meta.nodes(), &without_room(meta, group));
+        voters(group, &nodes, &self.voting(meta))
     }
 
     /// Whether this node is to have a replica of `shard`; `None` while it is no member of the
@@ -387,7 +392,7 @@ async fn step(
     let address = |id: &NodeId| (*id, nodes[id].address.clone());
     let voting: BTreeMap<NodeId, String> = wanted.voters.iter().map(address).collect();
     let without_replica = placer.without_replica(group);
-    let learning: BTreeMap<NodeId, String> = nodes
+    let mut learning: BTreeMap<NodeId, String> = nodes
         .iter()
         .filter(|(id, member)| !voting.contains_key(id) && !member.leaving)
         .filter(|(id, _)| !without_replica.contains(id))
@@ -406,6 +411,10 @@ async fn step(
             hand_over(group, to).await;
         }
         return;
+    }
+    if let Some(shard) = placer.groups.shards.named(group.name()) {
+        let runs = |id| id == placer.groups.id || placer.has_heard(id);
+        keep_sources((&placer.groups.meta, shard), runs, &voting, &mut learning).await;
     }
     match group.set_members(&voting, &learning).await {
         Ok(MembersProgress::Done) => {}

@@ -70,6 +70,10 @@ pub struct NodeReport {
     /// the cluster exists.
     pub cluster_id: String,
     pub disk: DiskReport,
+    /// The part of `history.max_bytes` that the node does not use. Release 0.3 does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub history_free_bytes: Option<u64>,
     pub groups: Vec<GroupReport>,
     #[serde(flatten)]
     pub replicas: ReplicaReport,

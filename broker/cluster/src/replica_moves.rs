@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::regions::{RegionShards, is_drained};
+use super::room;
 
 /// Interval between two checks while no replica has to be opened, used or set aside.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -167,6 +168,11 @@ impl ReplicaMover {
             match self.step_of(shard) {
                 MoveStep::Rest | MoveStep::Release => continue,
                 MoveStep::Wait => {}
+                MoveStep::Gain | MoveStep::GainWithoutLeader
+                    if room::refuses(&self.regions, shard) =>
+                {
+                    continue;
+                }
                 MoveStep::Gain => next_gain = next_gain.or(Some(shard)),
                 MoveStep::GainWithoutLeader => {
                     if runtime::since(self.started) > FIRST_REPORT_TIMEOUT {

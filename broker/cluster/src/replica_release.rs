@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meridian_core::history::have_all_days;
 use meridian_core::peers::received_within;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
@@ -52,6 +53,7 @@ async fn confirm_removal(placer: &GroupPlacer, shard: &Shard, node: NodeId) -> R
     };
     let before = shard.group.status();
     check(&before)?;
+    have_all_days(shard, Vec::from_iter(before.voters.keys().copied())).await?;
     // The status shows a change of the members before it is committed.
     let is_confirmed = shard.group.linearize(CONFIRM_TIMEOUT).await.is_ok()
         && shard.has_applied(before.last_index, CONFIRM_TIMEOUT).await;

@@ -64,6 +64,10 @@ impl_call!(ActivityCall, |_| Activity(true) => Activity(v1::NodeActivity));
 pub(super) struct MembershipCall;
 impl_call!(MembershipCall, |_| Membership(true) => Done(bool));
 
+/// Asks a node for a step in the recovery of a shard.
+pub(super) struct RecoveryCall(pub(super) v1::RecoverShard);
+impl_call!(RecoveryCall, |call| RecoverShard(call.0) => ReplicaOffer(v1::ReplicaOffer));
+
 /// Asks for the progress of a node with this region.
 pub(super) struct StandingCall(pub(super) String);
 impl_call!(StandingCall, |call| RegionStanding(call.0) => RegionStanding(v1::RegionStanding));

@@ -84,8 +84,14 @@ fn with_counts(report: v1::ShardReport, state: &ShardState) -> v1::ShardReport {
         devices: state.positions().len() as u64,
         retained: state.retained_count() as u64,
         totals: Some(meridian_core::sys::totals(state)),
+        history_bytes: history_bytes(state),
         ..report
     }
+}
+
+/// The room that the history of a shard needs on each replica.
+pub(super) fn history_bytes(state: &ShardState) -> u64 {
+    state.history_days().sizes().map(|(_, bytes)| bytes).sum()
 }
 
 /// The part of a report whose changes are sent at once. The rest changes with most entries.

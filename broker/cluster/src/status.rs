@@ -16,6 +16,7 @@ use super::member::Member;
 use super::node_report::{DiskReport, GroupReport, NodeReport, ReplicaReport};
 use super::node_status::NodeStatus;
 use super::requests::WholeStatusCall;
+use super::room;
 use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
 
 /// Returns the status of this node and its groups, as it sees them.
@@ -70,6 +71,7 @@ pub fn own_report(node: &Member) -> NodeReport {
             slow: node.vitals.is_slow(),
             flush_ms: flush.map(|flush| flush.as_secs_f64() * 1000.0),
         },
+        history_free_bytes: Some(room::free_bytes(&node.regions)),
         groups: groups(node),
         replicas: replica_report(node),
         load: node.load.report(),

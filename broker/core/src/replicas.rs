@@ -3,6 +3,8 @@
 //!
 //! `shard map ─► cluster ─► **replicas** ─► shards, delivery, tracking`.
 
+mod recovery;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -33,7 +33,11 @@ impl AppliedBatches {
             *known = log::Origin {
                 boot: entry.boot,
                 next: 1,
+                ..*known
             };
+        }
+        if known.may_skip && entry.boot == known.boot && entry.first >= known.next {
+            (known.next, known.may_skip) = (entry.first, false);
         }
         if entry.boot < known.boot || entry.first > known.next {
             return 0..0;

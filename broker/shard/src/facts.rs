@@ -66,6 +66,12 @@ kinds! {
     BackupAncestry: BACKUP_ANCESTRY = "backup-ancestry";
     /// Prefix, by shard: the place to which the balance has moved it, as JSON.
     Balanced: BALANCED = "balanced-";
+    /// Prefix, by shard: its last recovery, as JSON.
+    Recovered: RECOVERED = "recovered-";
+    /// Prefix, by shard: the nodes that have no room for a replica of it, as numbers.
+    NoRoom: NO_ROOM = "no-room-";
+    /// The leaving nodes whose data an operator has given up, as numbers.
+    Evicted: EVICTED = "evicted";
     /// Prefix, by node: the topics whose messages its sinks get, as JSON.
     SinkTopics: SINK_TOPICS = "sink-topics-";
     /// Prefix, by node: how far it has copied the logs to the backups, as JSON.

@@ -72,7 +72,9 @@ pub use old_facts::fact_in;
 pub use part::{covers, hash_of, is_whole, label_of, region_of};
 pub use prepared_fences::{FenceCommand, PreparedFences, take_only_fences};
 pub use replaced::{replacing, still_replaces};
-pub use restored::{extend_events, fences_revision, taken_events};
+pub use restored::{
+    continue_after_loss, extend_events, fences_revision, stored_outline, taken_events,
+};
 pub use session::{
     EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession, packet_id_of,
 };

@@ -1,4 +1,4 @@
-//! Makes the shards of a restored backup fit together.
+//! Makes the shards of a restored backup fit together, and a recovered shard fit the others.
 //!
 //! A node's copies of two shards may be a moment apart. The sessions of one shard can then have
 //! messages of events that the copy of the other shard lacks. New events would get the offsets of
@@ -7,10 +7,16 @@
 
 use std::collections::BTreeMap;
 
+use meridian_proto::NodeId;
 use prost::Message;
 
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
+
+/// A wider gap in the event log is not filled with empty events: the log begins anew behind it.
+const FILLED_EVENTS_MAX: u64 = 2_000_000;
+/// Each recovery of a shard skips so many numbers of connections, and revisions of subscriptions.
+const SKIPPED_NUMBERS: u64 = 1_000_000_000_000;
 
 /// For each shard, the first offset of its events of which the sessions in `store` have nothing and
 /// which no subscription excludes.
@@ -47,9 +53,41 @@ pub fn taken_events(store: &dyn Reads) -> BTreeMap<String, u64> {
 /// Appends empty events, which all readers skip, until the event log in `store` ends at `end`.
 pub fn extend_events(store: &dyn Reads, end: u64, writes: &mut dyn Writes) {
     let mut meta: log::ShardMeta = read(store);
-    if meta.next_offset >= end {
-        return;
+    if meta.next_offset < end {
+        fill_events(&mut meta, end, writes);
+        writes.put(keys::META, &meta.encode_to_vec());
     }
+}
+
+/// Lets a shard that may have lost its last entries go on among running `nodes`. They and the other
+/// shards remember its counters, so each counter continues behind the values that were lost.
+pub fn continue_after_loss(
+    store: &dyn Reads,
+    (generation, events_end): (u64, u64),
+    nodes: &[NodeId],
+    has_sessions: bool,
+    writes: &mut dyn Writes,
+) {
+    let mut meta: log::ShardMeta = read(store);
+    if events_end > meta.next_offset + FILLED_EVENTS_MAX {
+        writes.purge_events_below(events_end);
+        (meta.first_offset, meta.next_offset) = (events_end, events_end);
+    }
+    fill_events(&mut meta, events_end, writes);
+    // The state may be from before an earlier recovery.
+    let first_number = generation * SKIPPED_NUMBERS;
+    meta.next_epoch = meta.next_epoch.max(first_number);
+    // With a revision, the shard of a region would count as a home of sessions.
+    if has_sessions {
+        meta.subscriptions_revision = meta.subscriptions_revision.max(first_number);
+    }
+    for node in nodes {
+        meta.origins.entry(node.0).or_default().may_skip = true;
+    }
+    writes.put(keys::META, &meta.encode_to_vec());
+}
+
+fn fill_events(meta: &mut log::ShardMeta, end: u64, writes: &mut dyn Writes) {
     let event = log::Event {
         at_ms: meta.now_ms,
         body: None,
@@ -58,8 +96,13 @@ pub fn extend_events(store: &dyn Reads, end: u64, writes: &mut dyn Writes) {
     for offset in meta.next_offset..end {
         writes.append_event(offset, &event);
     }
-    meta.next_offset = end;
-    writes.put(keys::META, &meta.encode_to_vec());
+    meta.next_offset = end.max(meta.next_offset);
+}
+
+/// The counters, the settings and the seals of the shard in `store`.
+#[must_use]
+pub fn stored_outline(store: &dyn Reads) -> log::ShardMeta {
+    read(store)
 }
 
 /// The revision of the fences in the `store` of the meta group.
@@ -82,6 +125,34 @@ fn read<M: Message + Default>(store: &dyn Reads) -> M {
 mod tests {
     use super::*;
     use crate::{FenceCatalog, MemoryStore, ShardState};
+
+    #[test]
+    fn a_recovered_shard_skips_the_lost_offsets_and_the_lost_commands_of_a_node() {
+        for (end, first, stored) in [(9, 0, 9), (3_000_000, 3_000_000, 0)] {
+            let mut store = MemoryStore::default();
+            continue_after_loss(&store.clone(), (1, end), &[NodeId(7)], true, &mut store);
+            let mut state = ShardState::restore("hel", FenceCatalog::default(), &store);
+            assert_eq!(
+                (state.first_offset().0, state.next_offset().0),
+                (first, end)
+            );
+            assert_eq!(store.events.len(), stored);
+            let applied = [40, 40, 50, 41].map(|first| {
+                let entry = log::Entry {
+                    commands: vec![log::Command::default()],
+                    node: 7,
+                    boot: 3,
+                    first,
+                    ..Default::default()
+                };
+                state
+                    .apply(entry, &mut store, &mut Vec::new())
+                    .replies
+                    .len()
+            });
+            assert_eq!(applied, [1, 0, 0, 1], "only the first gap is allowed");
+        }
+    }
 
     #[test]
     fn a_shard_continues_behind_the_events_that_others_have_taken() {

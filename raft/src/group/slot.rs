@@ -98,6 +98,23 @@ impl GroupSlot {
         }
     }
 
+    /// See [`crate::AnyGroup::close_replica`].
+    pub(super) async fn close_replica(&self) {
+        let leader = self.leader_sender.lock().await;
+        if let Some((replica, leader)) = self.replica().zip(leader.as_ref()) {
+            self.vacate(&replica, leader).await;
+        }
+    }
+
+    async fn vacate(&self, replica: &RaftGroup, leader: &LeaderSender) {
+        *self.replica.write() = None;
+        replica.stop(&self.name).await;
+        leader.send_replace(None);
+        // openraft does not wait for its state machine, which may still write, or install a
+        // snapshot.
+        let _closed = replica.machine_running.clone().changed().await;
+    }
+
     /// See [`crate::AnyGroup::drop_replica`]. Must run to its end: otherwise a second replica could
     /// start beside this one.
     pub(super) async fn drop_replica(&self, removed_at: u64) -> Result<(), DropError> {
@@ -110,12 +127,7 @@ impl GroupSlot {
         if replica.raft.is_leader() || replica.takes_part(removed_at) {
             return Err(DropError::Member);
         }
-        *self.replica.write() = None;
-        replica.stop(&self.name).await;
-        leader.send_replace(None);
-        // openraft does not wait for its state machine, which may still write, or install a
-        // snapshot.
-        let _closed = replica.machine_running.clone().changed().await;
+        self.vacate(&replica, leader).await;
         // Only now is it certain that the replica confirms no further entry.
         if replica.takes_part(removed_at) {
             return Err(DropError::Member);

@@ -12,6 +12,7 @@ use openraft::raft::VoteRequest;
 use openraft::{Config, Raft, SnapshotPolicy, Vote};
 use tokio::task::spawn_blocking;
 
+use super::generation::GenerationFilter;
 use super::slot::{LeaderSender, RaftGroup};
 use super::tasks::GroupTasks;
 use super::{AnyGroup, GroupImplementation, GroupOptions};
@@ -174,7 +175,7 @@ async fn start(
     let handler = GroupRpcHandler::new(name, storage.clone(), raft.clone(), checks.clone());
     let registered = Arc::new(handler);
     let handler = Arc::downgrade(&registered);
-    transport.register(name, registered);
+    transport.register(name, Arc::new(GenerationFilter(registered)));
     if may_campaign {
         let own = BasicNode::new(transport.advertise());
         initialize_or_elect(&raft, is_initialized, init, own).await?;

@@ -7,5 +7,6 @@ pub use super::clients::{ClientAnswer, ClientDetails, PastConnectionAnswer};
 pub use super::cluster::ShardComparison;
 pub use super::node_answer::NodeAnswer;
 pub use super::regions::{RegionAnswer, RegionState};
+pub use super::shard_recovery::{RECOVERY_FAILED, RECOVERY_RUNS, ShardRecoveryPlan};
 pub use super::sinks::{SinkTest, SinkTestResult};
 pub use super::trace::TraceLine;

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use meridian_cluster::copies::{Copies, may_vote};
-use meridian_cluster::{NotPromoted, RoleRefusal};
+use meridian_cluster::{NotPromoted, RoleRefusal, note_eviction, without_room};
 use meridian_core::call::CallError;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
@@ -91,6 +91,10 @@ pub(crate) async fn change_node(
             "node {id} is running: node {witness} is connected to it. Remove a running node with \
              `meridian cluster leave {id}`, which first moves its replicas"
         )));
+    }
+    if what != "drain" && is_member(node, id) {
+        let noted = note_eviction(&node.cluster.meta, id, what == "evict").await;
+        noted.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
     }
     let changed = node.cluster.meta.change_member(id, change).await;
     match changed.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
@@ -304,6 +308,9 @@ fn objection_to_move(
         )),
         Some(member) if !may_vote(member, group) => Some(format!(
             "node {to} stores only sessions: run `meridian cluster copies {to} share` first"
+        )),
+        Some(_) if without_room(meta, group).contains(&to) => Some(format!(
+            "node {to} has no room for {group}: raise its history.max_bytes first"
         )),
         Some(_) => None,
     }

@@ -19,6 +19,7 @@ mod node_answer;
 pub(crate) mod problems;
 pub(crate) mod regions;
 pub(crate) mod retained;
+pub(crate) mod shard_recovery;
 mod shard_sizes;
 mod shown_config;
 pub(crate) mod sinks;

@@ -85,7 +85,9 @@ impl ScaleAdvice {
             Code::AddNode => format!("one more node {relief}"),
             Code::ShareFirst => format!(
                 "if no node stored all shards, one more node {relief}: run `meridian cluster \
-                 copies NODE share` for each node"
+                 copies NODE share` for each node. The price: a shard is then only on its voters, so \
+                 with three replicas, two lost disks can leave one copy and three none. Set up \
+                 [backup] first (docs/operating/scale-out.md, \"The price\")"
             ),
             Code::AddToEachZone => format!("one more node in each zone {relief}"),
             Code::AddRegion => format!(

@@ -43,7 +43,7 @@ pub struct HistoryKeeper {
     /// Has the former versions of the fences.
     meta: Arc<Mutex<MetaState>>,
     /// Limit of the histories of all shards together.
-    bytes_max: u64,
+    pub bytes_max: u64,
     /// One shard calculates at a time, so that clients have the other cores.
     turn: Semaphore,
     /// One shard writes a copied page at a time, for the same reason.
@@ -57,6 +57,9 @@ impl HistoryKeeper {
         shards.questions.register(lacking_days::AskLackingDays);
         let archive = Arc::default();
         shards.questions.register(AskRows(Arc::clone(&archive)));
+        shards
+            .questions
+            .register(retention::AskSurplus { bytes_max });
         HistoryKeeper {
             shards,
             meta,
@@ -102,7 +105,6 @@ impl HistoryKeeper {
     pub async fn run(self: Arc<Self>, index: ShardIndex, mut stop: watch::Receiver<bool>) {
         let shard = self.shards.get(index);
         let mut leads = shard.leading.watch();
-        let is_limited = self.bytes_max < u64::MAX;
         while !*stop.borrow() {
             let is_leader = *leads.borrow_and_update();
             let work = async {
@@ -121,7 +123,6 @@ impl HistoryKeeper {
                 _ = stop.changed() => return,
                 changed = leads.changed() => if changed.is_err() { return },
                 _ = work, if is_leader => {}
-                () = retention::run_as_follower(&self, shard), if !is_leader && is_limited => {}
             }
             for name in [
                 "meridian_history_bytes",

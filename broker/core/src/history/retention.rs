@@ -1,18 +1,40 @@
-//! Deletes the days that are too old, or for which the node has no room.
+//! Deletes the days that are too old, or for which no replica has room.
+//!
+//! A deletion applies to all replicas, so each node on which the cluster depends must ask for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
 use meridian_shard::history::DAY_MS;
-use meridian_shard::log;
+use meridian_shard::{facts, log, standby};
 
-use super::{CATCH_UP_TIMEOUT, HistoryKeeper, next_round};
-use crate::shards::Shard;
+use super::{HistoryKeeper, next_round};
+use crate::shards::{Question, Respondent, Shard, Shards};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The same on a follower, which acts only where the leader has room and this node has none.
-const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Asks a replica for the days of its shard for which its node has no room.
+pub(super) struct AskSurplus {
+    pub(super) bytes_max: u64,
+}
+
+impl Question for AskSurplus {
+    const NAME: &'static str = "surplus_days";
+    type Query = v1::SurplusQuery;
+    type Answer = v1::SurplusDays;
+
+    async fn answer(
+        &self,
+        shards: &Shards,
+        shard: &Shard,
+        query: Self::Query,
+    ) -> Result<Self::Answer, String> {
+        let days = surplus_days((shards, self.bytes_max), shard, query.today);
+        Ok(v1::SurplusDays { days })
+    }
+}
 
 pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
     loop {
@@ -32,35 +54,45 @@ pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
         metrics::gauge!("meridian_history_archived_bytes", "shard" => shard.name.clone())
             .set(archived_bytes as f64);
         let dropped = match change {
-            None if bytes > 0 => surplus_days(keeper, shard, now_ms / DAY_MS),
+            None if bytes > 0 => surplus_of_all(keeper, shard, now_ms / DAY_MS).await,
             _ => Vec::new(),
         };
         delete(shard, change, dropped).await;
     }
 }
 
-/// Keeps the limit of this node while another one leads `shard`. In a cluster with light nodes, the
-/// leader may store fewer shards, and does not see that this node is full. Never returns.
-pub(super) async fn run_as_follower(keeper: &HistoryKeeper, shard: &Shard) {
-    let is_light = |node: &log::ClusterNode| node.copies() != log::Copies::All;
-    loop {
-        runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
-        if !keeper.meta.lock().nodes().values().any(is_light) {
-            continue;
-        }
-        let surplus = || surplus_days(keeper, shard, shard.leader.log_ms() / DAY_MS);
-        if !shard.has_replica() || surplus().is_empty() {
-            continue;
-        }
-        // A replica that lags may have days that are archived or deleted by now.
-        let stored = keeper.shards.iter().filter(|other| other.has_replica());
-        let caught_up: Vec<_> = stored
-            .map(|other| other.catch_up(CATCH_UP_TIMEOUT))
-            .collect();
-        if !futures::future::join_all(caught_up).await.contains(&false) {
-            delete(shard, None, surplus()).await;
+/// The members of `shard` that are accepted and serve, with this node, which leads it, first.
+fn deciding_nodes(keeper: &HistoryKeeper, shard: &Shard) -> Vec<NodeId> {
+    let (status, meta) = (shard.group.status(), keeper.meta.lock());
+    let (accepted, standbys) = (
+        meta.facts().numbers(facts::ACCEPTED),
+        standby::standbys(&meta),
+    );
+    let is_accepted = |id: &NodeId| accepted.is_empty() || accepted.contains(&id.0);
+    let members = status.voters.keys().chain(status.learners.keys()).copied();
+    let mut nodes = Vec::from_iter(members.filter(|id| is_accepted(id) && !standbys.contains(id)));
+    nodes.sort_by_key(|id| Some(*id) != status.leader);
+    nodes
+}
+
+/// The days for which none of the [`deciding_nodes`] has room. While this node has room, it asks no
+/// other one.
+async fn surplus_of_all(keeper: &HistoryKeeper, shard: &Shard, today: i64) -> Vec<i64> {
+    let (query, mut common) = (v1::SurplusQuery { today }, None::<Vec<i64>>);
+    for node in deciding_nodes(keeper, shard) {
+        let mut days = if shard.leader.node() == Some(node) && shard.leader.is_here() {
+            surplus_days((&keeper.shards, keeper.bytes_max), shard, today)
+        } else {
+            let asked = shard.ask_node::<AskSurplus>(node, &query, Respondent::CurrentReplica);
+            // A node that does not answer may have room. The full nodes report their problem.
+            asked.await.map_or(Vec::new(), |answer| answer.days)
+        };
+        days.retain(|day| common.as_ref().is_none_or(|common| common.contains(day)));
+        if common.insert(days).is_empty() {
+            break;
         }
     }
+    common.unwrap_or_default()
 }
 
 /// Proposes `change`, and the deletion of the days for which there is no room.
@@ -92,9 +124,9 @@ async fn delete(shard: &Shard, mut change: Option<log::ChangeHistory>, dropped: 
 }
 
 /// The days of `shard` without which the histories on this node are within the limit.
-fn surplus_days(keeper: &HistoryKeeper, shard: &Shard, today: i64) -> Vec<i64> {
+fn surplus_days((shards, bytes_max): (&Shards, u64), shard: &Shard, today: i64) -> Vec<i64> {
     let mut all = BTreeMap::<i64, (u64, bool)>::new();
-    for state in keeper.shards.iter().filter_map(Shard::replica) {
+    for state in shards.iter().filter_map(Shard::replica) {
         for (day, bytes) in state.history_days().sizes() {
             all.entry(day).or_default().0 += bytes;
         }
@@ -102,7 +134,7 @@ fn surplus_days(keeper: &HistoryKeeper, shard: &Shard, today: i64) -> Vec<i64> {
             all.entry(day).or_default().1 |= archive.bytes > 0;
         }
     }
-    let surplus = surplus_of(&all, keeper.bytes_max, today);
+    let surplus = surplus_of(&all, bytes_max, today);
     let Some(state) = shard.replica() else {
         return Vec::new();
     };

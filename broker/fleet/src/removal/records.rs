@@ -80,6 +80,9 @@ fn remove_kind<'a>(
         | Kind::ScheduledBackup
         | Kind::BackupAncestry
         | Kind::Balanced
+        | Kind::Recovered
+        | Kind::NoRoom
+        | Kind::Evicted
         | Kind::SinkTopics
         | Kind::CopiedLog
         | Kind::SessionKeys

@@ -9,10 +9,11 @@ use meridian_api::answers::{NodeAnswer, ShardAnswer};
 use meridian_cluster::GroupReport;
 use meridian_cluster::copies::Copies;
 use meridian_proto::NodeId;
+use meridian_shard::META_GROUP;
 
 use super::CommandResult;
 use super::api::ApiArgs;
-use super::cluster_status::{groups, lag, status};
+use super::cluster_status::{copying_days, groups, lag, lost_majority, status};
 use super::promotion::{self, PromoteArgs};
 use super::recovery::{self, LocalNode};
 use super::table::{cells, print_list};
@@ -188,8 +189,9 @@ fn missing_of(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
             without.join(", ")
         ));
     }
-    let lag = lag(node, nodes).filter(|lag| *lag > LAG_MAX)?;
-    Some(format!("node {id} is {lag} log entries behind"))
+    let lag = lag(node, nodes).filter(|lag| *lag > LAG_MAX);
+    let behind = lag.map(|lag| format!("node {id} is {lag} log entries behind"));
+    behind.or_else(|| copying_days([node]))
 }
 
 fn is_member(id: NodeId, group: &GroupReport) -> bool {
@@ -218,6 +220,7 @@ fn unmoved(id: NodeId, role: Copies, nodes: &[NodeAnswer]) -> Option<String> {
     let dropping = "waits for the other replicas and for cluster.replica_drop_delay to delete";
     moving(&replicas.replicas_gaining, "is getting")
         .or_else(|| moving(&replicas.replicas_dropping, dropping))
+        .or_else(|| copying_days(node))
 }
 
 fn copies(of: &Of, role: Copies, wait: &Wait) -> CommandResult {
@@ -243,7 +246,7 @@ pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
         ClusterCommand::Rebalance { wait, api } => {
             api.send("POST", "/api/v1/cluster/rebalance", None)?;
             wait.until(&api, "all replicas and leaders are in place", |api| {
-                Ok(unsettled(&api.shards()?))
+                Ok(unsettled(&api.shards()?).or(copying_days(&api.nodes()?)))
             })
         }
         ClusterCommand::Drain { of, wait } => {
@@ -254,7 +257,7 @@ pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
         ClusterCommand::Accept(of) => change(&of, "accept").map(|_| ()),
         ClusterCommand::Undrain(of) => change(&of, "undrain").map(|_| ()),
         ClusterCommand::Leave { of, wait } => {
-            let node = change(&of, "leave")?;
+            let node = take_out(&of, "leave")?;
             if of.api.called()? == node {
                 print_stdout!(
                     "node {node} is leaving; run `meridian cluster status` on another node to see when it can be stopped"
@@ -265,7 +268,7 @@ pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
             wait_until_out(node, &of.api, &wait, &done)
         }
         ClusterCommand::Evict { of, wait } => {
-            let node = change(&of, "evict")?;
+            let node = take_out(&of, "evict")?;
             let done = format!("node {node} was removed from the cluster");
             wait_until_out(node, &of.api, &wait, &done)
         }
@@ -281,6 +284,21 @@ fn change(of: &Of, what: &str) -> Result<NodeId, String> {
     of.api
         .send("POST", &format!("/api/v1/nodes/{node}/{what}"), None)?;
     Ok(node)
+}
+
+/// Requests the removal of a node. That is an entry in each group, so it needs all majorities.
+fn take_out(of: &Of, what: &str) -> Result<NodeId, String> {
+    let Some((groups, problem)) = lost_majority(&of.api)? else {
+        return change(of, what);
+    };
+    if groups.iter().any(|group| group == META_GROUP) {
+        return Err(format!("nothing was changed: {problem}"));
+    }
+    // The other shards replace their replicas meanwhile.
+    let node = change(of, what)?;
+    Err(format!(
+        "the removal of node {node} has begun, but cannot finish yet: {problem}"
+    ))
 }
 
 fn wait_until_out(node: NodeId, api: &ApiArgs, wait: &Wait, done: &str) -> CommandResult {

@@ -19,10 +19,41 @@ use super::terminal::{counted, printable};
 
 const LOAD_PATH: &str = "/api/v1/cluster/load";
 
-/// Only the text is read, because a newer node may know more kinds of problems.
+/// The code is read as text, because a newer node may know more kinds of problems.
 #[derive(Deserialize)]
 struct ShownProblem {
+    code: String,
     text: String,
+    values: ShownValues,
+}
+
+#[derive(Deserialize)]
+struct ShownValues {
+    names: Vec<String>,
+}
+
+impl ShownProblem {
+    /// Whether a file only lags behind `region add` or `cluster copies`, which has no effect.
+    fn is_note(&self) -> bool {
+        self.code == "regions_missing"
+            || self.code == "settings_differ" && self.values.names == ["node.copies"]
+    }
+}
+
+/// Says so if one of `nodes` votes already, but still copies days of the history.
+pub(super) fn copying_days<'a>(nodes: impl IntoIterator<Item = &'a NodeAnswer>) -> Option<String> {
+    nodes.into_iter().find_map(|node| {
+        let mut problems = node.report.as_ref()?.problems.iter();
+        let copying = problems.find(|problem| problem.code == "history_incomplete")?;
+        Some(format!("node {}: {}", node.id, copying.reason))
+    })
+}
+
+/// The groups without a majority, and the problem in words.
+pub(super) fn lost_majority(api: &ApiArgs) -> Result<Option<(Vec<String>, String)>, String> {
+    let mut problems = api.all::<ShownProblem>("/api/v1/problems")?.into_iter();
+    let lost = problems.find(|problem| problem.code == "no_majority");
+    Ok(lost.map(|problem| (problem.values.names, problem.text)))
 }
 
 /// The warnings of the configuration, which only operators and admins get.
@@ -62,7 +93,8 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
         counted(shards.len(), "shard")
     );
     for problem in problems {
-        print_stdout!("! {}", printable(&problem.text));
+        let mark = if problem.is_note() { "note:" } else { "!" };
+        print_stdout!("{mark} {}", printable(&problem.text));
     }
     print_stdout!("\n{}", aligned(&node_table(&nodes, &shards, &load)));
     print_stdout!("\n{}", aligned(&shard_table(&nodes, &shards, &load)));

@@ -26,7 +26,7 @@ use tokio::runtime::Runtime;
 
 use super::CommandResult;
 use super::new_cluster::{Force, KnownNodes};
-use super::terminal::printable;
+use super::terminal::{counted, printable};
 
 /// How long the store of this process or of the previous one may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -177,9 +177,10 @@ impl Survivor {
         let lacking = lacking.map_err(|error| error.to_string())?;
         if !lacking.is_empty() {
             return Err(format!(
-                "node {own} does not store the shards {}, so it cannot continue alone; nothing was changed. Run this \
-                 command on a node that stores all shards. Without such a node, bring the lost nodes back, or restore \
-                 a backup with `meridian backup restore`",
+                "node {own} does not store the shards {}, so it cannot continue alone; nothing was changed. If meta \
+                 still has a majority, start this node, and run `meridian shard recover SHARD` for each shard that has \
+                 none. Otherwise run this command on a node that stores all shards. Without such a node, bring the lost \
+                 nodes back, or restore a backup with `meridian backup restore`",
                 printable(&lacking.join(", "))
             ));
         }
@@ -218,9 +219,19 @@ impl Survivor {
         let replaced = successor.map(|_| {
             "another cluster has replaced the data of this node: join it with an empty data directory".to_owned()
         });
+        let incomplete = self.groups.iter().filter_map(|group| {
+            let days = self.storage.reader(&group.name).lacking_sections().len() as u64;
+            (days > 0).then(|| {
+                format!(
+                    "this node lacks {} of the history of {}: run this command on another node",
+                    counted(days, "day"),
+                    printable(&group.name)
+                )
+            })
+        });
         let known = KnownNodes {
             members: self.addresses(),
-            objections: replaced.into_iter().collect(),
+            objections: replaced.into_iter().chain(incomplete).collect(),
             ..KnownNodes::default()
         };
         let beginning = Beginning::Recovery {

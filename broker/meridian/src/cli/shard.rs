@@ -1,4 +1,6 @@
-//! `meridian shard`: lists the shards, compares their replicas, and moves or splits them.
+//! `meridian shard`: lists, moves, splits and recovers shards, and compares their replicas.
+
+mod recover;
 
 use clap::Subcommand;
 use meridian_api::answers::{NodeAnswer, RegionAnswer, ShardAnswer, ShardComparison};
@@ -7,7 +9,7 @@ use meridian_shard::META_GROUP;
 use super::CommandResult;
 use super::answers::read;
 use super::api::{ApiArgs, display, escaped};
-use super::cluster_status::groups;
+use super::cluster_status::{copying_days, groups};
 use super::region::wait_for_region;
 use super::table::{cells, print_list};
 use super::terminal::{counted, printable};
@@ -45,6 +47,9 @@ pub(super) enum ShardCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
+    /// Continue a shard whose majority is lost permanently: from its best replica, or from the
+    /// backup if none is left. Shows the possible loss, and asks first
+    Recover(recover::RecoverArgs),
     /// Replace a voter of a shard by another node, online. Returns when the new node votes
     Move {
         /// Name of the shard, or meta
@@ -69,6 +74,7 @@ pub(super) fn run(command: ShardCommand) -> CommandResult {
             let path = format!("/api/v1/shards/{}/transfer/{to}", escaped(&shard));
             api.send("POST", &path, None)
         }
+        ShardCommand::Recover(args) => recover::run(&args),
         ShardCommand::Verify { shard, api } => verify(&api, shard),
         ShardCommand::Split { shard, wait, api } => {
             let path = format!("/api/v1/shards/{}/split", escaped(&shard));
@@ -89,7 +95,7 @@ pub(super) fn run(command: ShardCommand) -> CommandResult {
                 let nodes = api.nodes()?;
                 Ok(match voters_of(&shard, &shards, &nodes) {
                     Some((voters, false)) if voters.contains(&to) && !voters.contains(&from) => {
-                        None
+                        copying_days(nodes.iter().filter(|node| node.id.0 == to))
                     }
                     Some((voters, _)) => {
                         Some(format!("{shard}: the voters are the nodes {voters:?}"))

@@ -16,6 +16,11 @@ fn is_down(node: &NodeAnswer) -> bool {
     !node.up
 }
 
+fn lacks_room(node: &NodeAnswer) -> bool {
+    let mut problems = node.report.iter().flat_map(|report| &report.problems);
+    problems.any(|problem| problem.code == "no_room_for_replica")
+}
+
 /// The names of the groups in which half of the voters or more are lost.
 fn without_majority<'a>(
     nodes: &[NodeAnswer],
@@ -34,21 +39,43 @@ fn without_majority<'a>(
     let meta = meta
         .filter(|meta| lacks_majority(&meta.raft))
         .map(|_| META_GROUP);
-    let shards = shards.iter().filter(|shard| lacks_majority(&shard.raft));
+    let shards = shards.iter().filter(|shard| {
+        // The called node may have no replica, and no report on the shard since its start.
+        let groups = nodes.iter().flat_map(NodeAnswer::groups);
+        let views = groups.filter(|group| group.group == shard.shard);
+        let views = views.map(|group| &group.raft).chain([&shard.raft]);
+        let known = views.filter(|view| !view.voters.is_empty());
+        match known.max_by_key(|view| view.last_index) {
+            Some(newest) => lacks_majority(newest),
+            None => nodes.iter().any(is_lost),
+        }
+    });
     let shards = shards.map(|shard| shard.shard.as_str());
     meta.into_iter().chain(shards).collect()
 }
 
 /// The loss of a majority. Nodes that run but keep the asked one out may still have theirs, so
-/// they do not count as lost.
+/// they do not count as lost. A node at whose address another one answers does.
 pub(super) fn no_majority(nodes: &[NodeAnswer], shards: &[ShardAnswer]) -> Option<ClusterProblem> {
     let names = without_majority(nodes, shards, |node| {
         let code = node.unreachable_code();
-        !node.up && matches!(code, None | Some("not_running" | "silent" | "starting"))
+        !node.up
+            && matches!(
+                code,
+                None | Some("not_running" | "silent" | "starting" | "wrong_node")
+            )
     });
+    let way_on = match names[..] {
+        [META_GROUP, ..] => "run `meridian cluster recover` on a node that stores all shards, or \
+                             else `meridian backup restore`"
+            .to_owned(),
+        [shard] => format!("run `meridian shard recover {shard}`"),
+        _ => "run `meridian shard recover SHARD` for each of these shards".to_owned(),
+    };
     let line = format!(
-        "no majority for {}: start the nodes that are down; no node can be removed or added until \
-         then. If they are lost for good, see docs/operating/troubleshooting.md, \"No majority\"",
+        "no majority for {}: start the nodes that are down; no node can be removed until then. If \
+         their data are lost for good, {way_on} (docs/operating/troubleshooting.md, \"No \
+         majority\")",
         names.join(", ")
     );
     (!names.is_empty()).then(|| Code::NoMajority.is(Stopped, line).named(names))
@@ -67,6 +94,15 @@ pub(super) fn node_down(
         "start it again, or repair the network between the nodes",
         |known| &known.next_step,
     );
+    let is_successor = |other: &&NodeAnswer| other.up && other.address == node.address;
+    if let Some(successor) = nodes.iter().find(is_successor).filter(|_| node.leaving) {
+        let reason = format!("node {} has taken its place without its data", successor.id);
+        let next_step = "it is removed as soon as each shard has a majority and has replaced it";
+        let line = format!("node {id} does not answer ({reason}): {next_step}");
+        let mut problem = Code::NodeDown.is(Risk, line).of(id);
+        problem.values.can_evict = Some(false);
+        return problem.explained(&reason, next_step);
+    }
     // The removal of a node is an entry in each group.
     let has_majorities = without_majority(nodes, shards, is_down).is_empty();
     // A node names the last leader that it knew until another one is elected.
@@ -141,6 +177,11 @@ pub(super) fn of_shards(nodes: &[NodeAnswer], shards: &[ShardAnswer]) -> Vec<Clu
         } else if (store as u64) < wanted && !names.iter().all(|name| is_session_shard(name)) {
             let next_step = "add another node, or let one store its share with `meridian cluster copies NODE share`";
             (Code::TooFewNodes, next_step)
+        } else if nodes.iter().any(lacks_room) {
+            (
+                Code::TooFewNodes,
+                "add another node, or give the present ones more room",
+            )
         } else {
             let next_step = "the other nodes are still catching up";
             (Code::ReplicasCatchingUp, next_step)

@@ -156,14 +156,30 @@ fn disk(node: &NodeReport) -> Vec<ClusterProblem> {
 /// Differences between the settings of a node and those of the cluster.
 fn settings(node: &NodeReport) -> Vec<ClusterProblem> {
     let id = node.id;
-    let differing = |code: Code, names: &[String], difference: &str| {
+    let differing = |code: Code, names: &[String], (difference, remedy): (&str, &str)| {
         let list = names.join(", ");
-        let line = format!("the configuration of node {id} {difference}: {list}");
+        let line = format!("the configuration of node {id} {difference}: {list}; {remedy}");
         (!names.is_empty()).then(|| code.is(Notice, line).named(names))
     };
-    let missing = "lacks regions of the cluster";
-    let unknown = "has regions that the cluster lacks (`meridian region add`)";
-    let differs = "differs from the settings of the cluster, which apply, in";
+    let missing = (
+        "lacks regions of the cluster",
+        "the node serves them anyway. Add them to its sharding.regions before its next start",
+    );
+    let unknown = (
+        "has regions that the cluster lacks (`meridian region add`)",
+        "add them to the cluster, or remove them from its sharding.regions",
+    );
+    let remedy = match node.settings_differ == ["node.copies"] {
+        true => format!(
+            "write copies = \"{}\" below [node] before its next start",
+            node.replicas.known_copies
+        ),
+        false => "give all nodes the same values, and restart those that you change".to_owned(),
+    };
+    let differs = (
+        "differs from the settings of the cluster, which apply, in",
+        remedy.as_str(),
+    );
     let differences = [
         differing(Code::RegionsMissing, &node.regions_not_configured, missing),
         differing(Code::RegionsUnknown, &node.regions_only_configured, unknown),

@@ -115,6 +115,10 @@ fn nodes_and_shards() {
         (json!({ "/nodes/0": { "up": false } }), &["stopped node_down: node 1 does not answer: start it again"]),
         (json!({ "/nodes/1": down("silent"), "/nodes/2": down("not_running"), "/shards/0": { "leader": null } }),
             &["stopped no_majority: for hel, osl: start", "stopped node_down: (why): do it$", "stopped node_down: (why): do it$"]),
+        (json!({ "/nodes/1": down("wrong_node"), "/nodes/2": down("wrong_node") }),
+            &["stopped no_majority: `meridian shard recover SHARD`", "stopped node_down: do it$", "stopped node_down: do it$"]),
+        (json!({ "/nodes/1": down("silent"), "/shards/0": { "leader": null, "voters": {} } }),
+            &["stopped no_majority: `meridian shard recover hel`", "stopped node_down: do it$"]),
         (json!({ "/nodes/1": down("refused"), "/nodes/2": down("refused") }),
             &["stopped node_down: node 2 does not answer (why): do it$", "stopped node_down: node 3"]),
         (json!({ "/shards/1": { "joint": true }, "/shards/0": { "leader": null } }),
@@ -153,6 +157,8 @@ fn one_node() {
             &["notice regions_missing: of the cluster: oulu", "notice regions_unknown: region add`): tku"]),
         (node(json!({ "settings_differ": ["geo.input"], "settings_unusable": ["x"] })),
             &["notice settings_differ: in: geo.input", "notice settings_unusable: settings: x;"]),
+        (node(json!({ "settings_differ": ["node.copies"], "known_copies": "share" })),
+            &["notice settings_differ: write copies = \"share\""]),
         (json!({ "/config": { "warnings": [{ "key": "auth", "detail": "open" }] } }), &["notice unsafe_setting: node 1 is unsafe: auth: open"]),
     ]);
 }
