@@ -215,6 +215,8 @@ def call_for_operators(api):
     api("testSink", "log")
     api("verifyShard", "hel")
     api("scrub")
+    api("planShardRecovery", "hel", status=[409])
+    api("recoverShard", "hel", query="source=1", status=[409])
     api("giveUpArchivedDay", body={"shard": "hel", "day": "2026-01-02"}, status=[404])
     assert api("reload")["data"]
     changes = [("addRegion", "oulu", 2), ("removeRegion", "oulu", 1), ("splitShard", "hel", 2)]

@@ -86,6 +86,7 @@ pub(crate) fn guarded() -> Routes {
         "operate": problems::list, operate::load::show;
         "operate": regions::list, regions::add, regions::remove, regions::split;
         "operate": operate::shards, cluster::transfer, cluster::verify, cluster::move_copy;
+        "operate": operate::shard_recovery::plan, operate::shard_recovery::recover;
         "operate": clients::list, clients::show, operate::kick, trace::trace;
         "operate": operate::subscriptions::list, operate::retained::list, operate::retained::show;
         "operate": operate::access_check::check, operate::activity::show;

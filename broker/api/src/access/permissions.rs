@@ -126,6 +126,8 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("get",    "/api/v1/shards", VIEWER, "", PROVIDER),
     ("post",   "/api/v1/shards/{name}/split", OPERATOR, "shard.split", PROVIDER),
     ("post",   "/api/v1/shards/{name}/transfer/{to}", OPERATOR, "shard.transfer", PROVIDER),
+    ("get",    "/api/v1/shards/{name}/recovery", OPERATOR, "", PROVIDER),
+    ("post",   "/api/v1/shards/{name}/recovery", ADMIN, "shard.recover", PROVIDER),
     ("post",   "/api/v1/shards/{name}/verify", OPERATOR, "shard.verify", PROVIDER),
     ("post",   "/api/v1/shards/{name}/move/{from}/{to}", OPERATOR, "shard.move", PROVIDER),
     ("get",    "/api/v1/clients", OPERATOR, "", ALL),
