@@ -83,7 +83,8 @@ export const en = {
   'advice.no_load':
     'Devices send less than one position a second. One more node would only bring room for connections.',
   'advice.add_node': 'One more node would take {percent} of the work off the busiest node.',
-  'advice.share_first': 'If each node stored only its share, it would be {percent}.',
+  'advice.share_first':
+    'If each node stored only its share, it would be {percent}. Two lost disks can then leave one copy of a shard, so set up backups first.',
   'advice.add_to_each_zone': 'One more node in each zone would take {percent}.',
   'advice.add_region':
     'Region {name} has {percent} of the positions, and each node stores it. It would gain from a shard of its own.',
@@ -243,7 +244,8 @@ export const de: typeof en = {
     'Die Geräte senden weniger als eine Position pro Sekunde. Ein weiterer Knoten brächte nur Platz für Verbindungen.',
   'advice.add_node':
     'Ein weiterer Knoten nähme dem am stärksten belasteten Knoten {percent} der Last ab.',
-  'advice.share_first': 'Wenn jeder Knoten nur seinen Anteil speicherte, wären es {percent}.',
+  'advice.share_first':
+    'Wenn jeder Knoten nur seinen Anteil speicherte, wären es {percent}. Nach dem Verlust zweier Platten bleibt dann womöglich nur eine Kopie eines Shards: Richten Sie zuerst Sicherungen ein.',
   'advice.add_to_each_zone': 'Ein weiterer Knoten in jeder Zone nähme {percent} ab.',
   'advice.add_region':
     'Region {name} hat {percent} der Positionen, und jeder Knoten speichert sie. Ein eigener Shard würde helfen.',
@@ -409,7 +411,8 @@ export const es: typeof en = {
   'advice.no_load':
     'Los dispositivos envían menos de una posición por segundo. Un nodo más solo aportaría espacio para conexiones.',
   'advice.add_node': 'Un nodo más quitaría el {percent} de la carga al nodo más cargado.',
-  'advice.share_first': 'Si cada nodo guardara solo su parte, sería el {percent}.',
+  'advice.share_first':
+    'Si cada nodo guardara solo su parte, sería el {percent}. Con dos discos perdidos podría quedar una sola copia de un shard: configura antes las copias de seguridad.',
   'advice.add_to_each_zone': 'Un nodo más en cada zona quitaría el {percent}.',
   'advice.add_region':
     'La región {name} tiene el {percent} de las posiciones, y cada nodo la guarda. Le convendría una partición propia.',
@@ -574,7 +577,8 @@ export const fr: typeof en = {
   'advice.no_load':
     'Les appareils envoient moins d’une position par seconde. Un nœud de plus n’apporterait que de la place pour des connexions.',
   'advice.add_node': 'Un nœud de plus retirerait {percent} de sa charge au nœud le plus chargé.',
-  'advice.share_first': 'Si chaque nœud ne stockait que sa part, ce serait {percent}.',
+  'advice.share_first':
+    'Si chaque nœud ne stockait que sa part, ce serait {percent}. Deux disques perdus peuvent alors ne laisser qu’une copie d’un shard. Configurez d’abord les sauvegardes.',
   'advice.add_to_each_zone': 'Un nœud de plus dans chaque zone retirerait {percent}.',
   'advice.add_region':
     'La région {name} a {percent} des positions, et chaque nœud la stocke. Elle gagnerait à avoir sa propre partition.',

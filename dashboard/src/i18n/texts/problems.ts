@@ -5,7 +5,7 @@ export const en = {
   'problem.advice': 'The report of the node below has the cause and the next step.',
   'problem.no_majority': 'No majority for {names}: nothing can be published there',
   'problem.no_majority.next':
-    'Start the nodes that are down. No node can be removed or added until then.',
+    'Start the nodes that are down. If they are lost for good, run `meridian shard recover`.',
   'problem.no_standby':
     'No node of the second region answers, so sinks with a shared destination wait',
   'problem.no_standby.next': 'Start one of these nodes, or give up all of them.',
@@ -78,7 +78,7 @@ export const de: typeof en = {
     'Die englische Meldung des Knotens unten nennt die Ursache und den nächsten Schritt.',
   'problem.no_majority': 'Keine Mehrheit für {names}: Dort lässt sich nichts veröffentlichen',
   'problem.no_majority.next':
-    'Starten Sie die ausgefallenen Knoten. Bis dahin lässt sich kein Knoten entfernen oder hinzufügen.',
+    'Starten Sie die ausgefallenen Knoten. Sind sie endgültig verloren, führen Sie `meridian shard recover` aus.',
   'problem.no_standby':
     'Kein Knoten der zweiten Region antwortet, daher warten Senken mit gemeinsamem Ziel',
   'problem.no_standby.next': 'Starten Sie einen dieser Knoten, oder geben Sie alle auf.',
@@ -154,7 +154,7 @@ export const es: typeof en = {
   'problem.advice': 'El informe del nodo, abajo y en inglés, indica la causa y el siguiente paso.',
   'problem.no_majority': 'Sin mayoría para {names}: no se puede publicar nada allí',
   'problem.no_majority.next':
-    'Arranca los nodos caídos. Hasta entonces no se puede quitar ni añadir ningún nodo.',
+    'Arranca los nodos caídos. Si se han perdido para siempre, ejecuta `meridian shard recover`.',
   'problem.no_standby':
     'Ningún nodo de la segunda región responde, y los destinos compartidos esperan',
   'problem.no_standby.next': 'Arranca uno de esos nodos, o dalos todos por perdidos.',
@@ -228,7 +228,7 @@ export const fr: typeof en = {
     'Le message du nœud ci-dessous, en anglais, indique la cause et l’étape suivante.',
   'problem.no_majority': 'Pas de majorité pour {names}\u00a0: rien ne peut y être publié',
   'problem.no_majority.next':
-    'Démarrez les nœuds arrêtés. D’ici là, aucun nœud ne peut être retiré ni ajouté.',
+    'Démarrez les nœuds arrêtés. S’ils sont perdus pour de bon, lancez `meridian shard recover`.',
   'problem.no_standby':
     'Aucun nœud de la seconde région ne répond\u00a0: les sorties à destination partagée attendent',
   'problem.no_standby.next': 'Démarrez l’un de ces nœuds, ou abandonnez-les tous.',
