@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import time
 import urllib.error
@@ -57,12 +58,18 @@ def purge_logs(nodes):
     start(nodes)
 
 
-def kill_during_its_copy(node):
+def kill_during_its_copy(node, others):
+    """The node runs in short steps, so that it cannot finish between two looks."""
+    def has_logged(nodes, text):
+        return any(text in (one.folder / "log").read_text() for one in nodes)
+
     node.launch()
     deadline = time.monotonic() + WAIT_S
-    while "history_incomplete" not in (node.folder / "log").read_text():
+    while not (has_logged([node], "history_incomplete") and has_logged(others, "Sent a snapshot")):
         assert time.monotonic() < deadline, "the snapshot has left out no day"
-        time.sleep(0.002)
+        for step in signal.SIGCONT, signal.SIGSTOP:
+            node.process.send_signal(step)
+            time.sleep(0.005)
     node.kill()
 
 
@@ -114,7 +121,7 @@ def history_before_the_last_node(folder, count, replication):
 
 def test_a_copy_survives_a_kill_and_an_erasure_and_is_not_repeated(tmp_path):
     with history_before_the_last_node(tmp_path, 3, 3) as (first, second, new):
-        kill_during_its_copy(new)
+        kill_during_its_copy(new, [first, second])
         with paused_copy(new):
             until(lambda: has_voters(first, 3))
             assert track(new, "van") == TIMES
@@ -143,7 +150,7 @@ def test_a_copy_survives_a_kill_and_an_erasure_and_is_not_repeated(tmp_path):
 @long_run
 def test_the_node_with_the_last_whole_copy_leaves_after_the_copy(tmp_path):
     with history_before_the_last_node(tmp_path, 2, 1) as (old, new):
-        kill_during_its_copy(new)
+        kill_during_its_copy(new, [old])
         with paused_copy(new):
             done(old, "POST", "nodes/2/accept")
             done(old, "POST", "nodes/1/leave")
@@ -159,7 +166,7 @@ def test_the_node_with_the_last_whole_copy_leaves_after_the_copy(tmp_path):
 @long_run
 def test_days_that_no_replica_has_are_refused_and_then_given_up(tmp_path):
     with history_before_the_last_node(tmp_path, 2, 1) as (old, new):
-        kill_during_its_copy(new)
+        kill_during_its_copy(new, [old])
         with paused_copy(new):
             assert track(new, "van") == TIMES
             old.kill()

@@ -280,7 +280,10 @@ impl RaftNetworkV2<Types> for MemberClient {
             biased;
             sent = self.send_snapshot(&vote, &option) => {
                 match &sent {
-                    Ok(_) => under_way.finish(),
+                    Ok(_) => {
+                        tracing::info!(group = %self.group, peer = self.target, "Sent a snapshot");
+                        under_way.finish();
+                    }
                     Err(error) => tracing::warn!(group = %self.group, peer = self.target, %error, "Could not send a snapshot: trying again"),
                 }
                 Ok(sent?)

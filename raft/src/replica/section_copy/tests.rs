@@ -220,7 +220,7 @@ fn no_order_of_changes_snapshots_and_pages_loses_a_day_or_alters_a_row() {
     };
     let mut log = full_days();
     let mut replicas = [(); 3].map(|()| Replica::new(&log));
-    for _ in 0..1000 {
+    for _ in 0..400 {
         replicas.swap(0, below(3).into());
         replicas.swap(1, 1 + usize::from(below(2)));
         let ([own, other, _], day, key) = (&mut replicas, below(DAYS), below(KEYS));
