@@ -176,6 +176,27 @@ def test_a_will_needs_a_user_that_exists_and_a_tenant_that_is_active(world: Worl
         assert [message.payload for message in watcher.messages] == [b"successor"]
 
 
+def test_the_delayed_will_of_a_user_that_has_left_the_file_is_dropped(tmp_path: Path) -> None:
+    def change_file(*words: str) -> None:
+        subprocess.run([os.environ["MERIDIAN_BIN"], "user", *words, "--file", "users.toml"],
+                       cwd=tmp_path, input=f"{PASSWORD}\n", text=True, check=True)
+
+    users = "leaver", "stayer"
+    for user in users:
+        change_file("add", user)
+    with (provider_of_node(tmp_path, 'users_file = "users.toml"') as api,
+          Client(api.node, "stayer") as watcher):
+        watcher.subscribe("will")
+        for user in users:
+            Client(api.node, user, user, True, ("will", user), 3600).leave(with_will=True)
+        change_file("rm", "leaver")
+        api.done("POST", "reload")
+        for user in users:
+            api.done("DELETE", f"clients/{user}?end_session=true")
+        watcher.wait_for("stayer")
+        assert "leaver" not in watcher.heard()
+
+
 def test_rules_and_schedules_name_their_removed_author(world: World) -> None:
     add_user(world.api, "author", role="admin")
     author, to = sign_in(world.node, "author"), "author@example.com"

@@ -11,7 +11,7 @@ use meridian_cluster::duty::{Duty, Lead, LeadError};
 use meridian_cluster::table::{RoomLimit, TableError, TableRecord, put_entry};
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
-use meridian_shard::META_GROUP;
+use meridian_shard::{META_GROUP, facts};
 use meridian_simulation::cluster::Cluster;
 use meridian_simulation::sim::{SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
@@ -29,7 +29,8 @@ struct Counter {
 }
 
 impl TableRecord for Counter {
-    const PREFIX: &'static str = "counter-";
+    // A table needs a declared prefix, and the simulation makes no scrub.
+    const PREFIX: &'static str = facts::SCRUBBED;
     const NOUN: &'static str = "counter";
     /// A test has at most two.
     const LIMITS: &'static [RoomLimit] = &[];
