@@ -61,7 +61,7 @@ impl Duty for ScrubStart {
 
 #[derive(Debug, thiserror::Error)]
 enum NodeScrubError {
-    #[error("its replica of {shard} has not caught up with a leader")]
+    #[error("its replica of {shard} has not caught up with the others")]
     Behind { shard: String },
     #[error(transparent)]
     Store(#[from] ScrubError),
@@ -99,7 +99,10 @@ async fn scrub_upto(node: &Node, request: u64) -> Result<(), NodeScrubError> {
     }
     let mut purges = vec![node.cluster.meta.group().purge_applied()];
     for shard in node.shards.iter() {
-        if shard.has_replica() && !shard.catch_up(CATCH_UP_TIMEOUT).await {
+        // A replica keeps the keys of the rows that were deleted from a day that it still copies.
+        if shard.has_replica()
+            && !(shard.catch_up(CATCH_UP_TIMEOUT).await && shard.lacking_days().is_empty())
+        {
             let shard = shard.name.clone();
             return Err(NodeScrubError::Behind { shard });
         }
