@@ -186,13 +186,13 @@ def test_changes_reach_the_clients_and_sessions_of_all_nodes(cluster: list[Node]
     assert made >= {("ann", "user.put", "truck-1 password", "done"),
                     ("ann", "user.remove", "ann", "refused"),
                     ("ann", "token.revoke", "erp", "done")}
-    api(one, "PUT", "users/ann", {"password": "b"}, ann)
+    api(one, "PUT", "users/ann", {"password": "secret-2"}, ann)
     until(lambda: status_of(three, "users", ann) == 401)
     for client in truck, anonymous:
         client.close()
 
     # A node that is cut off cannot know whether an admin was removed.
-    ann = session(one, "ann", "b")
+    ann = session(one, "ann", "secret-2")
     until(lambda: status_of(two, "session", ann) == 200)
     one.kill()
     three.kill()

@@ -66,8 +66,6 @@ static USER_FILE: FileKind = FileKind {
 pub(crate) struct ImportedUsers {
     #[serde(flatten)]
     accounts: ImportedAccounts,
-    /// Always empty: a short password for a user with a role is a mistake of its line.
-    short_passwords: Vec<String>,
     /// With `dry_run`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -265,10 +263,6 @@ pub(crate) async fn import(
         return Ok(table_file::refusal(preview.mistakes));
     };
     let (object, preview) = (accounts.audited(), is_trial.then(|| preview.finished()));
-    let result = ImportedUsers {
-        accounts,
-        short_passwords: Vec::new(),
-        preview,
-    };
+    let result = ImportedUsers { accounts, preview };
     Ok((Extension(object), Json(result)).into_response())
 }

@@ -84,7 +84,7 @@ pub(super) struct VehicleFile {
 
 impl VehicleFile {
     pub(super) fn of(sheet: Spreadsheet) -> Self {
-        let (mut preview, mut rows) = (sheet.preview, Vec::new());
+        let (mut preview, mut rows) = (sheet.preview, Vec::with_capacity(sheet.rows.len()));
         let placed = |field: VehicleField| Some((preview.place(field.as_str())?, field));
         let columns = Vec::from_iter(VehicleField::ALL.into_iter().filter_map(placed));
         for row in sheet.rows {
