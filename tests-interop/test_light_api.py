@@ -175,6 +175,25 @@ def test_a_light_leader_sends_the_commands_of_a_job(cluster: Cluster) -> None:
     assert otter.api.call("POST", "jobs", foreign).status == 404
 
 
+def test_no_node_reads_the_devices_of_a_job_while_they_are_away(cluster: Cluster) -> None:
+    otter, _, hoster = cluster.fleets
+
+    def asked(question: str) -> int:
+        name = f'meridian_shard_questions_total{{question="{question}"}} '
+        return int(hoster.api.call("GET", "/metrics").text.split(name)[1].split()[0])
+
+    def reads_in_a_round() -> int:
+        # The light node leads the jobs, and asks each shard for their ids in each round.
+        rounds, reads = asked("api_job_ids"), asked("api_devices_by_key")
+        until(lambda: asked("api_job_ids") > rounds + 2 * len(REGIONS))
+        return asked("api_devices_by_key") - reads
+
+    for job in otter.api.get("jobs")["data"]:
+        otter.api.call("POST", f"jobs/{job['id']}/cancel")
+    otter.api.done("POST", "jobs", {"name": "wake", "devices": ["van"]})
+    assert any(reads_in_a_round() == 0 for _ in range(3))
+
+
 def test_lists_continue_on_either_node(cluster: Cluster) -> None:
     otter = cluster.fleets[0]
     both = [otter.api, cluster.on_full_node(otter).api]
@@ -239,9 +258,9 @@ def test_a_forgotten_device_leaves_nothing_on_the_full_node(cluster: Cluster) ->
         assert fleet.api.get("devices/van/track")["data"]
 
 
-def test_a_node_without_a_source_refuses_and_names_no_shard(cluster: Cluster) -> None:
+def test_a_node_without_a_source_names_only_the_shards_of_the_caller(cluster: Cluster) -> None:
     otter, otters, _ = cluster.fleets
     cluster.full.kill()
     with otters.api.open("GET", "devices") as answer:
-        text = answer.read().decode()
-    assert answer.status == 503 and not otter.is_named_in(text), text
+        assert not otter.is_named_in(answer.read().decode())
+    assert otters.api.get("devices")["meta"]["missing_shards"] == ["otters:hel"]

@@ -12,8 +12,6 @@ from plain_node import Node, until
 from tenant_fleet import PROVIDER_TOKEN, Api, Client, add_tenant, add_user, position
 
 LIGHT = 3
-TRY_AGAIN = 0x97
-ATTEMPTS_MAX = 20
 SECTIONS = f"""
 [auth]
 api_token = "{PROVIDER_TOKEN}"
@@ -68,11 +66,7 @@ def light(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
 
 
 def publish(client: Client, topic: str, payload: str, retain: bool = False) -> None:
-    """Repeats a message that the node has refused because a shard has no leader at the moment."""
-    codes: list[int] = []
-    while not codes or codes[-1] == TRY_AGAIN and len(codes) < ATTEMPTS_MAX:
-        codes.append(client.publish(topic, payload, retain))
-    assert codes[-1] < 0x80, codes
+    assert client.publish(topic, payload, retain) < 0x80
 
 
 def wait_for_regions(api: Api, prefix: str, count: int) -> None:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from receivers import MailServer, WebServer, mail_server, text_of, until, web_server
-from tenant_fleet import Api, Client, add_tenant, provider_of_node
+from tenant_fleet import Api, Client, add_tenant, position, provider_of_node
 
 # The generator of the curve P-256, which is a valid public key.
 BROWSER_KEY = bytes.fromhex("046b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c296"
@@ -177,3 +177,16 @@ def test_the_links_of_a_suspended_tenant_show_nothing(fleets: Fleets) -> None:
     assert ids(fleets.acme, "customer-links") == []
     provider.done("PUT", "tenants/late", {"regions": ["late:hel"], "suspended": True})
     until(lambda: customer.call("GET", "/track/vehicle").status == 404)
+
+
+def test_the_large_job_of_one_tenant_does_not_hold_up_another(fleets: Fleets) -> None:
+    large, small = (add_tenant(fleets.provider, name, f"{name}:hel") for name in ("large", "small"))
+    with Client(large.node, "admin@large") as client:
+        for number in range(400):
+            assert client.publish(f"gps/large:hel/van-{number}/position", position()) == 0
+    small.report("small:hel", "van")
+    job = {"name": "lock", "target": {"bbox": [24, 59, 26, 61]}, "wait_for_connection": False}
+    first, second = (f"jobs/{api.done('POST', 'jobs', job)['id']}" for api in (large, small))
+    until(lambda: small.get(second)["state"] == "completed")
+    assert large.get(first)["totals"]["waiting"] > 0
+    large.done("POST", f"{first}/cancel")

@@ -9,14 +9,13 @@ use std::time::Duration;
 use meridian_auth::{Scope, VisibleRegions};
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::Shard;
-use meridian_geo_engine::{DeviceView, Located, PresenceStatus, Residence};
+use meridian_geo_engine::{DeviceView, Located, PresenceStatus, Residence, key_prefix};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
 use meridian_proto::cluster::v1::devices_by_key::Entry;
 use meridian_proto::cluster::v1::shown_device::Presence;
 use meridian_shard::{ShardState, fix_from_log, fix_to_log, log};
 
-use crate::device_keys::has_device;
 use crate::gaps;
 use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, read_each, unanswered,
@@ -58,8 +57,10 @@ impl DeviceStates {
             return Self::read(node, scope, keys).await;
         }
         let mut states = Self::read_available(node, scope, keys).await?;
-        let is_foreign = |key: &str| scope.tenant().is_some_and(|own| !has_device(own, key));
-        states.uncertain.retain(|key, _| is_foreign(key));
+        let rule = node.cluster.agreed.device_keys();
+        let own = scope.regions().names().into_iter().flatten();
+        let own = BTreeSet::from_iter(own.map(|region| rule.prefix(region)));
+        (states.uncertain).retain(|key, _| !own.contains(&key_prefix(key)));
         Ok(states)
     }
 

@@ -10,7 +10,7 @@ use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 
-use crate::questions::QueryFailure;
+use crate::failure::QueryFailure;
 
 tokio::task_local! {
     static RULE: GapRule;

@@ -18,6 +18,7 @@ pub mod device_keys;
 pub mod device_list;
 pub mod device_states;
 pub mod explanation;
+mod failure;
 pub mod fences;
 pub mod forget_feeds;
 pub mod forget_search;

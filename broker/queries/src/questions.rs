@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_auth::VisibleRegions;
-use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_node::node::Node;
@@ -18,6 +17,7 @@ use meridian_proto::cluster::v1;
 use meridian_shard::Offset;
 use prost::Message;
 
+pub use crate::failure::{AnswerError, QueryFailure};
 use crate::gaps::readable_shards;
 
 /// Devices in one answer. A longer list continues with another question.
@@ -48,47 +48,6 @@ pub(crate) trait ShardQuery: Message + Default + 'static {
         node: &Node,
         shard: &Shard,
     ) -> impl Future<Output = Result<Self::Answer, AnswerError>> + Send;
-}
-
-/// Why a replica has not answered a query. No text names the shard.
-#[derive(Debug, thiserror::Error)]
-pub enum AnswerError {
-    #[error("it has no replica of the shard")]
-    NoReplica,
-    #[error("its replica lags")]
-    Lagging,
-    #[error("its replica is moving to another node")]
-    Moving,
-    #[error("it is replacing the shard")]
-    Replacing,
-    #[error("it is stopping")]
-    Stopping,
-    /// Has the name of the missing part.
-    #[error("the query has no {0}")]
-    Missing(&'static str),
-    #[error(transparent)]
-    Undecodable(#[from] prost::DecodeError),
-    #[error(transparent)]
-    EventLog(#[from] std::io::Error),
-}
-
-/// Why a shard was not read. No text names a shard that may be the region of another tenant.
-#[derive(Debug, thiserror::Error)]
-pub enum QueryFailure {
-    #[error("this node cannot read one of its shards ({0}): try again, or ask another node")]
-    Here(#[source] AnswerError),
-    #[error("a part of the data is on other nodes, which have not answered: try again")]
-    Unanswered,
-    #[error(
-        "the shard {shard} has no majority, and the request needs it: try again later, or ask only for other regions"
-    )]
-    Missing { shard: String },
-}
-
-impl OperationError for QueryFailure {
-    fn kind(&self) -> OperationErrorKind {
-        OperationErrorKind::Unavailable
-    }
 }
 
 /// Lets this node answer the queries of this kind that other nodes send.

@@ -38,7 +38,7 @@ impl<'a> SessionScope<'a> {
     }
 
     /// Refuses a publication that may be accepted later. A client deletes its copy at any PUBACK,
-    /// whatever the reason code [MQTT-4.4.0-2], so it gets none.
+    /// also one with an error [MQTT-4.4.0-2], so it gets none.
     pub(super) fn disconnect_for_resend(&mut self) {
         if self.broker.references.lacks_disk() {
             self.send_elsewhere();
