@@ -24,7 +24,7 @@ BOX = "bbox=24,59,26,61"
 
 class Cluster(NamedTuple):
     nodes: dict[int, Node]
-    # Both call node 1.
+    # Both call node 3.
     provider: Api
     acme: Api
     web: WebServer
@@ -54,7 +54,8 @@ def is_placed(provider: Api) -> bool:
     for node in nodes:
         if not node["accepted"]:
             ask(provider, f"nodes/{node['id']}/accept", method="POST")
-    return [node.get("replicas") for node in nodes] == [3, 2, 3, 3, 3] and all(
+    is_moving = any(node.get("replicas_dropping") for node in nodes[1:])
+    return not is_moving and [node.get("replicas") for node in nodes] == [3, 2, 3, 3, 3] and all(
         sorted(map(int, group["voters"])) == VOTERS[group["group"]] and not group["joint"]
         for node in nodes for group in node["groups"])
 
@@ -72,12 +73,15 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         brokers = configure_cluster(tmp_path_factory.mktemp("outage"), ["share"] * 5,
                                     ["oulu", "ams", "acme:hel"], 3, more)
         nodes = {number: Node(**vars(broker)) for number, broker in enumerate(brokers, 1)}
+        # The founder has had each shard, and keeps its outdated replica of oulu.
+        file = nodes[1].folder / "meridian.toml"
+        file.write_text(file.read_text().replace('drop_delay = "1s"', 'drop_delay = "1h"'))
         try:
             for node in nodes.values():
                 node.launch()
             for node in nodes.values():
                 node.wait_until_ready()
-            provider = Api(nodes[1], PROVIDER_TOKEN)
+            provider = Api(nodes[3], PROVIDER_TOKEN)
             until(lambda: is_placed(provider))
             acme = add_tenant(provider, "acme", "acme:hel", devices=100)
             add_user(provider, "tracker")
@@ -126,11 +130,14 @@ def test_a_job_is_taken_unless_its_target_needs_the_shard(cluster: Cluster) -> N
     assert refused.status == 503 and "oulu" in refused.text
 
 
-def test_a_node_restarts_while_no_replica_of_the_shard_is_left(cluster: Cluster) -> None:
-    cluster.nodes[2].kill()
-    cluster.nodes[1].kill()
-    cluster.nodes[1].start()
-    with Client(cluster.nodes[1], "tracker", "desk", persistent=True) as client:
+def test_nodes_restart_while_no_replica_of_the_shard_is_left(cluster: Cluster) -> None:
+    for number in 1, 2, 3:
+        cluster.nodes[number].kill()
+    cluster.nodes[1].launch()
+    cluster.nodes[3].start()
+    cluster.nodes[1].wait_until_ready()
+    assert ask(Api(cluster.nodes[1], PROVIDER_TOKEN), "devices")[:2] == (200, "oulu")
+    with Client(cluster.nodes[3], "tracker", "desk", persistent=True) as client:
         assert client.subscribe("geo/+/+/position") == 1
         assert client.publish("gps/ams/late/position", position(), retain=True) == 0
         client.wait_for("geo/ams/late/position", "geo/ams/known/position")
@@ -161,7 +168,7 @@ def test_an_answer_names_the_shard_only_if_it_lacks_it(cluster: Cluster) -> None
 def test_streams_rules_and_critical_alerts_go_on(cluster: Cluster) -> None:
     _, provider, acme, web = cluster
     rule = {"name": "Alarms", "types": ["alarm"], "interval_s": 1,
-            "recipients": [{"channel": "chat", "to": "desk"}]}
+            "recipients": [{"channel": "service", "service": "chat"}]}
     whole(provider, "alert-rules/alarms", rule, "PUT")
     subscriptions = Subscriptions(acme, ["subscription { alerts { device } }",
                                          "subscription { devices { device } }"])
@@ -186,18 +193,19 @@ def test_changes_commands_jobs_and_links_go_on(cluster: Cluster) -> None:
     nodes, provider, acme, _ = cluster
     far = circle("Far", groups=["North"]) | {"geometry": {"type": "Point", "coordinates": [25, 62]}}
     for api, user, region in (provider, "tracker", "ams"), (acme, "admin@acme", "acme:hel"):
-        whole(api, "fences/far", far, "PUT")
+        fence = f"{region}-far"
+        whole(api, f"fences/{fence}", far, "PUT")
         for device in "known", "ordered", "ordered":
             whole(api, f"vehicles/{device}?region={region}", {"group": "North"}, "PUT")
-        with Client(nodes[3], user, "known") as client:
+        with Client(nodes[1], user, "known") as client:
             client.subscribe(f"cmd/{region}/known/+")
             whole(api, "devices/known/commands", {"name": "honk"})
             path = "jobs/" + whole(api, "jobs", {"name": "lock", "devices": ["known"]})["id"]
             client.wait_for("known/honk", "known/lock")
             until(lambda api=api, path=path: whole(api, path)["state"] == "completed")
-        link = {"device": "known", "fence": "far", "until": int(time.time() + 3600) * 1000}
+        link = {"device": "known", "fence": fence, "until": int(time.time() + 3600) * 1000}
         token = whole(api, "customer-links", link)["url"].split("#")[1]
-        assert whole(Api(nodes[1], token), "/track/vehicle")["position"]
+        assert whole(Api(nodes[3], token), "/track/vehicle")["position"]
     whole(provider, "tenants/zeta", {"regions": ["zeta:hel"]}, "PUT")
 
 

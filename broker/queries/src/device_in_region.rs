@@ -6,6 +6,7 @@ use meridian_geo_engine::tenant_in_region;
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
 
+use crate::gaps;
 use crate::questions::{AnswerError, QueryFailure, ShardQuery, ask_all};
 
 /// Whether the name of a region has the form of a tenant's.
@@ -19,9 +20,12 @@ pub async fn device_in(
     scope: &Scope,
     region: Option<&str>,
 ) -> Result<Option<[String; 2]>, QueryFailure> {
-    let region = region.map(str::to_owned);
-    let query = v1::DeviceInRegionQuery { region };
-    let answers = ask_all(node, &query).await?.into_iter();
+    let query = v1::DeviceInRegionQuery {
+        region: region.map(str::to_owned),
+    };
+    let answers = gaps::within(scope.regions(), region, ask_all(node, &query))
+        .await?
+        .into_iter();
     let mut found = answers.filter_map(|(_, answer)| <[String; 2]>::try_from(answer.names).ok());
     Ok(found.find(|[_, region]| scope.has_region(region)))
 }

@@ -93,6 +93,7 @@ impl Readiness {
         members.retain(|id| {
             (peers.iter()).any(|peer| peer.node == *id && received_within(peer, QUORUM_TIMEOUT))
         });
-        shard.note_outage(&members).await;
+        let is_to_store = self.regions.placer.is_to_store(shard) != Some(false);
+        shard.note_outage(&members, is_to_store).await;
     }
 }

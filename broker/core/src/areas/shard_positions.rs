@@ -272,6 +272,9 @@ impl PositionLog for ShardPositions {
         after: &'a str,
     ) -> BoxFuture<'a, Option<AreaDevices>> {
         let shard = self.shards.get(shard);
+        if shard.is_missing() {
+            return Box::pin(std::future::ready(None));
+        }
         match self.find_here(shard, area, after) {
             Some(found) => Box::pin(std::future::ready(Some(found))),
             None => Box::pin(self.find_elsewhere(shard, area, after)),

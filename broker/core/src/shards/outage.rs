@@ -11,6 +11,7 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 
 use super::progress::AskProgress;
+use super::remote::ShardOutage;
 use super::{Respondent, Shard};
 
 /// Maximum wait for a node that may have a replica.
@@ -28,7 +29,7 @@ impl Shard {
     /// Whether the shard is down, and no replica answers the questions of this node.
     #[must_use]
     pub fn is_missing(&self) -> bool {
-        self.is_down() && !self.has_replica() && self.remote.source().is_none()
+        self.remote.is_missing()
     }
 
     /// Runs `work` until the shard is down. Returns `None` then.
@@ -51,7 +52,8 @@ impl Shard {
     }
 
     /// Records that the shard is down, and finds out which of `others` have a replica of it.
-    pub async fn note_outage(&self, others: &[NodeId]) {
+    /// `is_to_store`: this node is meant to have one.
+    pub async fn note_outage(&self, others: &[NodeId], is_to_store: bool) {
         let (query, any_age) = (v1::ReplicaProgressQuery {}, (Respondent::Replica, 0));
         let mut asked = Vec::new();
         for node in others {
@@ -68,6 +70,15 @@ impl Shard {
                 sources.push(*node);
             }
         }
-        self.remote.note_outage(survivors, sources);
+        let is_missing = match self.has_replica() {
+            // A start also opens a replica that has left its group and waits to be deleted.
+            true => !is_to_store && !self.leading.has_caught_up(),
+            false => sources.is_empty(),
+        };
+        self.remote.note_outage(ShardOutage {
+            survivors,
+            sources,
+            is_missing,
+        });
     }
 }

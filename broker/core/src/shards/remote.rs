@@ -33,10 +33,12 @@ pub struct Remote {
 }
 
 /// The replicas that other nodes have of a shard that is down.
-struct ShardOutage {
-    survivors: Vec<NodeId>,
+pub(super) struct ShardOutage {
+    pub(super) survivors: Vec<NodeId>,
     /// Those that are new enough for the questions of this node.
-    sources: Vec<NodeId>,
+    pub(super) sources: Vec<NodeId>,
+    /// Whether this node has no replica that it could read, here or there.
+    pub(super) is_missing: bool,
 }
 
 impl Remote {
@@ -95,11 +97,8 @@ impl Remote {
         sources.iter().copied().min_by_key(failed)
     }
 
-    pub(super) fn note_outage(&self, survivors: Vec<NodeId>, sources: Vec<NodeId>) {
-        let before = self
-            .outage
-            .lock()
-            .replace(ShardOutage { survivors, sources });
+    pub(super) fn note_outage(&self, outage: ShardOutage) {
+        let before = self.outage.lock().replace(outage);
         (self.outage_count).fetch_add(u64::from(before.is_none()), Ordering::AcqRel);
     }
 
@@ -111,6 +110,10 @@ impl Remote {
     /// How often the shard has gone down since this node has started.
     pub fn outage_count(&self) -> u64 {
         self.outage_count.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_missing(&self) -> bool {
+        (self.outage.lock().as_ref()).is_some_and(|outage| outage.is_missing)
     }
 
     /// The other nodes whose replicas answer; `None` unless the shard is down.
