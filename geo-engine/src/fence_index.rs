@@ -45,6 +45,7 @@ pub struct FenceIndex {
     /// Greatest `crossed_within_m` of all fences; 0 if no fence has one.
     longest_way_m: f64,
     has_schedules: bool,
+    has_dwell_times: bool,
 }
 
 /// The fences that contain a place.
@@ -70,6 +71,7 @@ impl FenceIndex {
         FenceIndex {
             longest_way_m,
             has_schedules,
+            has_dwell_times: fences.iter().any(|fence| fence.dwell_ms.is_some()),
             parts: FenceTrees::new(&fences),
             fences,
             has_speed_limits,
@@ -276,6 +278,11 @@ impl FenceIndex {
         let schedules = around.filter_map(|fence| fence.schedule.as_ref());
         let changes = schedules.map(|schedule| schedule.next_change_ms(ts_ms));
         changes.min().unwrap_or(i64::MAX)
+    }
+
+    /// Whether any fence reports long visits.
+    pub(crate) fn has_dwell_times(&self) -> bool {
+        self.has_dwell_times
     }
 
     /// Whether any fence has weekly hours.

@@ -429,6 +429,9 @@ fn hours_due_ms(index: &FenceIndex, subject: VisitDevice<'_>, visits: &[Visit], 
 /// The first time after `after_ms` at which the hours of a visited fence end, epoch milliseconds;
 /// `i64::MAX` for never.
 pub(crate) fn hours_end_ms(index: &FenceIndex, visits: &[Visit], after_ms: i64) -> i64 {
+    if !index.has_schedules() {
+        return i64::MAX;
+    }
     let visited = visits.iter().filter_map(|visit| index.get(&visit.fence));
     let schedules = visited.filter_map(|fence| fence.schedule.as_ref());
     let ends = schedules.map(|schedule| schedule.next_change_ms(after_ms));
@@ -457,6 +460,9 @@ pub(crate) fn confirmed_ms(
 
 /// Time of the next dwell alert after `after_ms`.
 pub(crate) fn dwell_due_ms(index: &FenceIndex, visits: &[Visit], after_ms: i64) -> Option<i64> {
+    if !index.has_dwell_times() {
+        return None;
+    }
     let waiting = visits.iter().filter(|visit| visit.inside && !visit.dwelt);
     let due = waiting.filter_map(|visit| {
         Some(
