@@ -357,12 +357,21 @@ impl Broker {
     }
 
     /// Carries out [`Decision::Deliver`]. `is_for_sinks`: the message is lost for sinks.
-    pub fn deliver_without_log(&self, message: &RoutedMessage, is_for_sinks: bool) {
+    /// `behind`: the shard of its topic, if that may have earlier messages of its publisher.
+    pub fn deliver_without_log(
+        &self,
+        message: &RoutedMessage,
+        is_for_sinks: bool,
+        behind: Option<ShardIndex>,
+    ) {
         if is_for_sinks {
             metrics::counter!("meridian_messages_dropped_total", "reason" => "not_logged")
                 .increment(1);
         }
-        self.dispatch.everywhere(message, None);
+        match behind.filter(|_| !self.is_alone) {
+            Some(shard) => (self.tracking).send_behind_events(self.shards.get(shard), message),
+            None => self.dispatch.everywhere(message, None),
+        }
     }
 
     async fn publish_one(
@@ -400,7 +409,8 @@ impl Broker {
             }
             Decision::SendAgain => Err(CommandRefusal::Unavailable),
             Decision::Deliver => {
-                self.deliver_without_log(&message, facts.is_for_sinks);
+                let shard = self.shards.map().of_topic(&message.topic);
+                self.deliver_without_log(&message, facts.is_for_sinks, Some(shard));
                 Ok(())
             }
             Decision::AlreadyKnown { .. } => Ok(()),

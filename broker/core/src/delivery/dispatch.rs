@@ -71,9 +71,9 @@ impl Dispatch {
         self.peers.tell_interest(&self.subscriptions.levels).await;
     }
 
-    /// Sends a message that another node has relayed to the live subscribers.
-    pub fn relayed(&self, message: &RoutedMessage) {
-        self.live(message, MessageSource::Relayed);
+    /// Sends a message that is in no log, and has waited for its turn, to the live subscribers.
+    pub(crate) fn relayed(&self, message: &RoutedMessage, source: MessageSource) {
+        self.live(message, source);
     }
 
     /// Sends a message that is in no log to this node's live subscribers only, and to one member of

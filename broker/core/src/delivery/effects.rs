@@ -211,9 +211,11 @@ impl ShardEffects {
         }
     }
 
-    /// Delivers the fixes from the leader that have waited for the events below `offset`.
+    /// Delivers the messages that have waited for the events below `offset`.
     fn release_relayed(&self, offset: Offset) {
-        self.relayed.reach(offset, |fix| self.dispatch.relayed(fix));
+        self.relayed.reach(offset, |message, source| {
+            self.dispatch.relayed(message, source)
+        });
     }
 
     /// Queues a follow-up if this node leads the shard. A later leader finds unfinished work in the

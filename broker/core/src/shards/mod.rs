@@ -128,7 +128,7 @@ pub struct Shard {
     pub tail: Arc<EventTail>,
     /// The events that this node follows while it uses no replica.
     pub(crate) feed: Arc<EventFeed>,
-    /// Fixes from its leader that are in no log, and wait for its events.
+    /// Messages that are in no log, and wait for its events.
     pub(crate) relayed: Arc<RelayedFixes>,
     /// Its Raft group.
     pub group: Group<ShardMachine>,
@@ -226,14 +226,21 @@ impl Shard {
         self.machine.unapplied.acknowledged()
     }
 
+    /// The events of the commands that this node has acknowledged are below this offset.
+    pub(crate) fn acknowledged_end(&self) -> Offset {
+        self.tail.head().max(self.machine.unapplied.answered_end())
+    }
+
     /// The replies to the last commands of a node without a replica. `None` if this node uses no
     /// replica either.
     #[must_use]
     pub fn answers_for(&self, run: NodeRun) -> Option<v1::Answers> {
         let state = self.replica()?;
         let (next, may_have_returned) = (state.next_of(run), state.may_have_returned_commands());
+        let next_offset = state.next_offset().0;
         drop(state);
         Some(v1::Answers {
+            next_offset,
             may_have_returned,
             applied_index: self.machine.applying_index(),
             ..self.machine.answers.of(run, next)

@@ -1,8 +1,8 @@
-//! Keeps fixes that are in no log behind the logged ones, on a node that does not lead the shard.
+//! Keeps messages that are in no log behind the logged ones of their publisher.
 //!
-//! `leader ─► **relayed** ─► dispatch`. The leader sends such a fix directly, so it may arrive
-//! before this replica has applied an earlier fix of the same device. It comes with the offset of
-//! the leader's next event, and waits here for the events below that offset.
+//! `leader, publisher ─► **relayed** ─► dispatch`. A fix that changes nothing, or a message of
+//! QoS 0, is sent directly, so it may arrive before this node has delivered an earlier message. It
+//! comes with an offset, and waits here for the events below that offset.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,11 +11,12 @@ use meridian_shard::Offset;
 use parking_lot::Mutex;
 
 use crate::router::RoutedMessage;
+use crate::session::MessageSource;
 
-/// Maximum number of fixes that wait. Above it, the oldest one is delivered.
+/// Maximum number of messages that wait. Above it, the oldest one is delivered.
 const WAITING_MAX: usize = 10_000;
 
-/// The fixes of one shard that wait. Messages are delivered under the lock, to keep their order.
+/// The messages of one shard that wait. They are delivered under the lock, to keep their order.
 #[derive(Debug, Default)]
 pub struct RelayedFixes(Mutex<RelayedQueue>);
 
@@ -23,55 +24,65 @@ pub struct RelayedFixes(Mutex<RelayedQueue>);
 struct RelayedQueue {
     /// The events below this offset are delivered.
     delivered: Option<Offset>,
-    /// Each fix with the offset that it waits for, and the end of its wait.
-    waiting: VecDeque<(Offset, Instant, RoutedMessage)>,
+    /// Each message with the offset that it waits for, and the end of its wait.
+    waiting: VecDeque<(Offset, Instant, RoutedMessage, MessageSource)>,
     has_timer: bool,
 }
 
 impl RelayedQueue {
-    fn release(&mut self, now: Option<Instant>, deliver: impl Fn(&RoutedMessage)) {
-        while let Some((behind, until, message)) = self.waiting.front()
+    fn release(&mut self, now: Option<Instant>, deliver: impl Fn(&RoutedMessage, MessageSource)) {
+        while let Some((behind, until, message, source)) = self.waiting.front()
             && (*behind <= self.delivered.unwrap_or(Offset(0))
                 || now.is_some_and(|now| now >= *until)
                 || self.waiting.len() > WAITING_MAX)
         {
-            deliver(message);
+            deliver(message, *source);
             self.waiting.pop_front();
         }
     }
 }
 
 impl RelayedFixes {
-    /// Takes a fix that waits for the events below `behind`, for at most `timeout`. Returns the
+    /// Takes a message that waits for the events below `behind`, for at most `timeout`. Returns the
     /// time at which the caller must call [`RelayedFixes::expire`], unless another caller does.
     pub(crate) fn add(
         &self,
-        (message, behind): (RoutedMessage, Offset),
+        (message, source, behind): (RoutedMessage, MessageSource, Offset),
         (now, timeout): (Instant, Duration),
-        deliver: impl Fn(&RoutedMessage),
+        deliver: impl Fn(&RoutedMessage, MessageSource),
     ) -> Option<Instant> {
         let mut queue = self.0.lock();
-        queue.waiting.push_back((behind, now + timeout, message));
+        queue
+            .waiting
+            .push_back((behind, now + timeout, message, source));
         queue.release(Some(now), deliver);
         let needs_timer = !queue.waiting.is_empty() && !queue.has_timer;
         queue.has_timer |= needs_timer;
         needs_timer.then_some(now + timeout)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().waiting.is_empty()
+    }
+
     /// Records that the events below `offset` are delivered.
-    pub(crate) fn reach(&self, offset: Offset, deliver: impl Fn(&RoutedMessage)) {
+    pub(crate) fn reach(&self, offset: Offset, deliver: impl Fn(&RoutedMessage, MessageSource)) {
         let mut queue = self.0.lock();
         queue.delivered = queue.delivered.max(Some(offset));
         queue.release(None, deliver);
     }
 
-    /// Delivers the fixes that have waited too long. Returns the time for the next call, if any
-    /// fixes are left.
-    pub(crate) fn expire(&self, now: Instant, deliver: impl Fn(&RoutedMessage)) -> Option<Instant> {
+    /// Delivers the messages that have waited too long. Returns the time for the next call, if any
+    /// are left.
+    pub(crate) fn expire(
+        &self,
+        now: Instant,
+        deliver: impl Fn(&RoutedMessage, MessageSource),
+    ) -> Option<Instant> {
         let mut queue = self.0.lock();
         queue.release(Some(now), deliver);
         queue.has_timer = !queue.waiting.is_empty();
-        queue.waiting.front().map(|(_, until, _)| *until)
+        queue.waiting.front().map(|(_, until, ..)| *until)
     }
 }
 
@@ -85,20 +96,22 @@ mod tests {
 
     const WAIT_TIMEOUT: Duration = Duration::from_millis(100);
 
-    fn fix(topic: &str, behind: u64) -> (RoutedMessage, Offset) {
+    fn fix(topic: &str, behind: u64) -> (RoutedMessage, MessageSource, Offset) {
         let message = log::Message {
             topic: topic.into(),
             ..Default::default()
         };
         let message = RoutedMessage::from_message(&message).expect("a topic");
-        (message, Offset(behind))
+        (message, MessageSource::Relayed, Offset(behind))
     }
 
     #[test]
     fn a_fix_waits_for_the_events_before_it_or_until_its_time_is_over() {
         let (fixes, now) = (RelayedFixes::default(), Instant::now());
         let delivered = RefCell::new(String::new());
-        let deliver = |it: &RoutedMessage| delivered.borrow_mut().push_str(it.topic.as_str());
+        let deliver = |it: &RoutedMessage, _: MessageSource| {
+            delivered.borrow_mut().push_str(it.topic.as_str())
+        };
         fixes.reach(Offset(3), deliver);
         assert_eq!(fixes.add(fix("a", 3), (now, WAIT_TIMEOUT), deliver), None);
         assert_eq!(

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_proto::cluster::v1;
-use meridian_shard::{Admission, Applied, Reply};
+use meridian_shard::{Admission, Applied, Offset, Reply};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -27,6 +27,8 @@ pub(crate) struct Unapplied {
     /// Keeps the answers in order while both the leader and a replica of this node bring replies.
     answering: Mutex<()>,
     acknowledged: AtomicU64,
+    /// The events of all commands that a leader has answered are below this offset.
+    answered_end: AtomicU64,
     admission: Arc<Mutex<Admission>>,
     redirects: Redirects,
 }
@@ -51,6 +53,7 @@ impl Unapplied {
             next: watch::channel(1).0,
             answering: Mutex::new(()),
             acknowledged: AtomicU64::new(0),
+            answered_end: AtomicU64::new(0),
             admission,
             redirects,
         }
@@ -91,6 +94,7 @@ impl Unapplied {
     /// Answers the waiters with the replies of the leader.
     pub(super) fn answered(&self, answers: v1::Answers) {
         let index = answers.applied_index;
+        (self.answered_end).fetch_max(answers.next_offset, Ordering::AcqRel);
         self.acknowledge(index);
         self.passed(answers.first, answers.may_have_returned);
         self.applied(index, answers::replies(answers));
@@ -127,6 +131,10 @@ impl Unapplied {
 
     pub(super) fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Acquire)
+    }
+
+    pub(super) fn answered_end(&self) -> Offset {
+        Offset(self.answered_end.load(Ordering::Acquire))
     }
 
     fn answer_without_replies(&self, upto: u64, publishes: Result<(), CommandRefusal>) {

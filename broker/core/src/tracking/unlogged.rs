@@ -1,6 +1,6 @@
-//! Takes the messages that another node has sent without a log.
+//! Delivers the messages that are in no log, behind the events that came before them.
 //!
-//! `peers ─► **unlogged** ─► last positions, relayed fixes, dispatch`.
+//! `peers, publishers ─► **unlogged** ─► last positions, relayed, dispatch`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use meridian_shard::{Offset, fix_from_log};
 
 use super::Tracking;
 use crate::router::RoutedMessage;
+use crate::session::MessageSource;
 use crate::shards::{EventSelection, Shard};
 
-/// Longest wait of a fix for the replica. One that lags further delivers such fixes out of order.
+/// Longest wait of a message for the replica. One that lags further delivers it out of order.
 const REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
 /// The same without a replica: enough to notice the loss of a source, and to ask another one.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,35 +34,62 @@ impl Tracking {
             }
         }
         match (message, seen) {
-            (Some(fix), Some((seen, shard))) => self.relay(shard, fix, Offset(seen.next_offset)),
-            (Some(message), None) => self.dispatch.relayed(&message),
+            (Some(message), Some((seen, shard))) => {
+                self.relay(
+                    shard,
+                    message,
+                    MessageSource::Relayed,
+                    Offset(seen.next_offset),
+                );
+            }
+            (Some(message), None) => self.dispatch.relayed(&message, MessageSource::Relayed),
             (None, _) => {}
         }
     }
 
-    /// Delivers a fix when the events of `shard` below `behind` are delivered.
-    fn relay(&self, shard: &Shard, fix: RoutedMessage, behind: Offset) {
-        let deliver = |fix: &RoutedMessage| self.dispatch.relayed(fix);
+    /// Sends a message of QoS 0 to its subscribers on all nodes. It follows the messages in `shard`
+    /// that this node has acknowledged.
+    pub(crate) fn send_behind_events(&self, shard: &Shard, message: &RoutedMessage) {
+        let behind = shard.acknowledged_end();
+        let seen = v1::Seen {
+            shard: shard.name.clone(),
+            next_offset: behind.0,
+            ..Default::default()
+        };
+        self.dispatch.peers.live(message, Some((shard.index, seen)));
+        if shard.tail.head() >= behind && shard.relayed.is_empty() {
+            self.dispatch.here(message);
+        } else {
+            // Copied, so that the waiting message does not keep the whole receive buffer alive.
+            self.relay(shard, message.detach(), MessageSource::Direct, behind);
+        }
+    }
+
+    /// Delivers a message when the events of `shard` below `behind` are delivered.
+    fn relay(&self, shard: &Shard, message: RoutedMessage, source: MessageSource, behind: Offset) {
+        let deliver = |message: &RoutedMessage, source| self.dispatch.relayed(message, source);
         let timeout = if shard.has_replica() {
             REPLICA_TIMEOUT
         } else {
-            let level = fix.topic.levels().next().unwrap_or_default();
+            let level = message.topic.levels().next().unwrap_or_default();
             if !shard.may_follow(EventSelection::messages_below(level)) {
-                return deliver(&fix);
+                return deliver(&message, source);
             }
             shard.expect_events(behind);
             SOURCE_TIMEOUT
         };
         let wait = (runtime::now(), timeout);
-        let Some(first) = shard.relayed.add((fix, behind), wait, deliver) else {
+        let Some(first) = shard.relayed.add((message, source, behind), wait, deliver) else {
             return;
         };
-        let (fixes, dispatch) = (Arc::clone(&shard.relayed), Arc::clone(&self.dispatch));
+        let (waiting, dispatch) = (Arc::clone(&shard.relayed), Arc::clone(&self.dispatch));
         runtime::spawn(async move {
             let mut next = Some(first);
             while let Some(until) = next {
                 runtime::sleep_until(until).await;
-                next = fixes.expire(runtime::now(), |fix| dispatch.relayed(fix));
+                next = waiting.expire(runtime::now(), |message, source| {
+                    dispatch.relayed(message, source)
+                });
             }
         });
     }

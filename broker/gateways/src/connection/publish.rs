@@ -37,6 +37,8 @@ use super::traced::describe_publication;
 pub(super) struct ClientPublications {
     /// Shards whose logs may still lack something that the client has published.
     pub(super) published: PendingShards,
+    /// All shards that have ever been in `published`. Other nodes may lack their events longer.
+    logged: PendingShards,
     pub(super) unreleased: UnreleasedPublications,
     /// Devices whose fixes the client has published.
     pub(super) devices: Option<Box<ConnectionDevices>>,
@@ -75,6 +77,7 @@ impl ClientPublications {
         }
         let shard = shard.index;
         self.published.add(shard);
+        self.logged.add(shard);
         let has_name = publication.once.is_some();
         if let Some(id) = publication.id.filter(|_| has_name) {
             self.unreleased.insert(id, shard);
@@ -303,7 +306,10 @@ impl Publishing<'_> {
         match decision {
             Decision::Refuse(refusal) => self.refuse_publication(&publication, refusal),
             Decision::SendAgain => self.scope.disconnect_unavailable(),
-            Decision::Deliver => broker.deliver_without_log(message, is_for_sinks),
+            Decision::Deliver => {
+                let behind = self.publications.logged.of_topic(map, &message.topic);
+                broker.deliver_without_log(message, is_for_sinks, behind);
+            }
             Decision::AlreadyKnown { shard, holder } => self.already_known(id, shard, holder),
             Decision::Log(shard) => return self.submission(shard, publication, None),
             Decision::Judge {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::ShardIndex;
+use meridian_core::router::{ShardIndex, ShardMap};
+use meridian_mqtt::topic::TopicName;
 
 /// How long a client waits for a shard whose leader was lost: longer than an election takes.
 pub(super) const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,6 +38,12 @@ impl PendingShards {
             PendingShards::To(one) => one == shard,
             PendingShards::ToSeveral => true,
         }
+    }
+
+    /// The shard of `topic`, if it may be one of these.
+    pub(super) fn of_topic(self, map: &ShardMap, topic: &TopicName) -> Option<ShardIndex> {
+        let shard = (self != PendingShards::Nowhere).then(|| map.of_topic(topic));
+        shard.filter(|shard| self.may_include(*shard))
     }
 
     /// Waits until this node has delivered every acknowledged publication of `shards`, and all that
