@@ -406,6 +406,10 @@ impl Cluster {
             inputs,
             replication,
         } = self.file(id);
+        let region = self.layout.region_of_clients(id, self.boot(id));
+        let by_device = Vec::from_iter(region.map(|region| ("*".to_owned(), region.to_owned())));
+        let mut sharding = self.layout.sharding.clone();
+        sharding.sessions_by_region = region.is_some();
         NodeOptions {
             id: NodeId(id),
             data_dir: "/nowhere".into(),
@@ -413,9 +417,9 @@ impl Cluster {
             fsync: true,
             min_free: None,
             history_bytes_max: None,
-            sharding: self.layout.sharding.clone(),
+            sharding,
             inputs,
-            device_regions: DeviceRegions::default(),
+            device_regions: DeviceRegions::new(by_device, "default".to_owned()),
             settings: shards,
             limits: LimitsConfig {
                 receive_maximum: u16::MAX,

@@ -59,6 +59,8 @@ pub enum Scenario {
     Full,
     /// Five nodes, of which three vote in a group. Their roles change, and replicas move.
     Light,
+    /// Three full nodes that disagree on the region of each client, differently after each start.
+    Homes,
 }
 
 /// See the module.
@@ -86,6 +88,7 @@ impl Layout {
             Scenario::Full if has_five && plan == Plan::Ordinary => Self::full(sim, FIVE_NODES),
             Scenario::Full => Self::full(sim, THREE_NODES),
             Scenario::Light => Self::light(sim, plan.provoked()),
+            Scenario::Homes => Self::homes(sim),
         }
     }
 
@@ -148,6 +151,23 @@ impl Layout {
         self
     }
 
+    fn homes(sim: &Sim) -> Self {
+        let mut layout = Self::full(sim, THREE_NODES);
+        layout.scenario = Scenario::Homes;
+        layout.sharding.client_region = None;
+        layout.sharding.regions.push("north".to_owned());
+        layout
+    }
+
+    /// The region that a node gives all its clients in its run `boot`, if it places their sessions.
+    pub(crate) fn region_of_clients(&self, node: u64, boot: u64) -> Option<&'static str> {
+        match (self.scenario, (node + boot) % 3) {
+            (Scenario::Homes, 0) => Some("north"),
+            (Scenario::Homes, 1) => Some("eu"),
+            _ => None,
+        }
+    }
+
     fn light(sim: &Sim, provoked: Option<Defect>) -> Self {
         let turn = usize::try_from(sim.seed % ROLES.len() as u64).unwrap_or(0);
         let roles = ROLES[if provoked.is_some() { 0 } else { turn }];
@@ -178,7 +198,7 @@ impl Layout {
     #[must_use]
     pub fn replication(&self) -> usize {
         match self.scenario {
-            Scenario::Full => self.ids.len(),
+            Scenario::Full | Scenario::Homes => self.ids.len(),
             Scenario::Light => LIGHT_REPLICATION,
         }
     }
@@ -227,6 +247,7 @@ fn sharding(regions: &[&str]) -> Sharding {
         regions: regions.iter().map(ToString::to_string).collect(),
         default_shards: 2,
         client_region: None,
+        sessions_by_region: false,
     }
 }
 

@@ -21,6 +21,9 @@ struct Arguments {
     /// Five nodes with roles that change, instead of full nodes
     #[arg(long)]
     light: bool,
+    /// Sessions in the shards of regions, on which the nodes disagree
+    #[arg(long, conflicts_with = "light")]
+    homes: bool,
     /// Plant this defect, and cause only the faults that provoke it
     #[arg(long, value_name = "DEFECT", value_parser = defect)]
     plant: Option<Defect>,
@@ -49,6 +52,7 @@ fn main() -> ExitCode {
     let needs_light = plan.provoked().is_some_and(|defect| !ALL.contains(&defect));
     let scenario = match arguments.light || needs_light {
         true => Scenario::Light,
+        false if arguments.homes => Scenario::Homes,
         false => Scenario::Full,
     };
     let passed = on_all_cores(arguments.seeds, |seed| {

@@ -39,8 +39,10 @@ impl fmt::Display for Failed {
         let program = "cargo run --profile test -p meridian-simulation --";
         writeln!(f, "to repeat the run with all its events:")?;
         write!(f, "MERIDIAN_STORY=1 {program}")?;
-        if self.scenario == Scenario::Light {
-            write!(f, " --light")?;
+        match self.scenario {
+            Scenario::Full => {}
+            Scenario::Light => write!(f, " --light")?,
+            Scenario::Homes => write!(f, " --homes")?,
         }
         match self.plan {
             Plan::Ordinary => {}

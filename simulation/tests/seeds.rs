@@ -15,6 +15,8 @@ use crate::support::range;
 const SEEDS: Range<u64> = 0..20;
 /// The same for light runs, and `MERIDIAN_LIGHT_SEEDS`. Each set of roles has one of them.
 const LIGHT_SEEDS: Range<u64> = 0..5;
+/// The same for sessions in the shards of regions, and `MERIDIAN_HOMES_SEEDS`.
+const HOMES_SEEDS: Range<u64> = 0..3;
 /// No further seed is begun when so many have failed.
 const FAILED_MAX: usize = 5;
 
@@ -42,6 +44,12 @@ fn every_seed_keeps_every_invariant() {
 fn light_nodes_keep_every_invariant() {
     let seeds = range("MERIDIAN_LIGHT_SEEDS").unwrap_or(LIGHT_SEEDS);
     pass_with_work(Scenario::Light, seeds);
+}
+
+#[test]
+fn sessions_in_regions_keep_every_invariant() {
+    let seeds = range("MERIDIAN_HOMES_SEEDS").unwrap_or(HOMES_SEEDS);
+    pass_with_work(Scenario::Homes, seeds);
 }
 
 #[allow(clippy::print_stdout, reason = "it shows the size of each run")]

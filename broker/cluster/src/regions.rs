@@ -152,7 +152,8 @@ impl RegionShards {
             &names,
             u16::try_from(map.default_shards).unwrap_or(u16::MAX).max(1),
             self.sharding.client_region.clone(),
-        );
+        )
+        .with_sessions_by_region(self.sharding.sessions_by_region);
         let removed =
             first.filter(|region| region.removed || self.replicas.has_deleted(&region.name));
         let removed = removed.filter_map(|region| whole.named(&region.name));

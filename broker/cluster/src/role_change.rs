@@ -23,11 +23,11 @@ pub enum RoleRefusal {
     #[error("there is no node {0}")]
     UnknownNode(NodeId),
     #[error(
-        "with sharding.client_region, the shards of the regions have sessions, so each node must store all shards"
+        "with {0}, the shards of the regions have sessions, so each node must store all shards"
     )]
-    RegionsHaveSessions,
+    RegionsHaveSessions(&'static str),
     #[error(
-        "the shard {0} has sessions from a former sharding.client_region, so each node must store all shards: end these sessions first"
+        "the shard {0} has sessions from a former sharding.client_region or sharding.sessions_by_region, so each node must store all shards: end these sessions first, and wait a minute"
     )]
     ShardHasSessions(String),
     #[error(
@@ -40,8 +40,12 @@ pub enum RoleRefusal {
 
 /// Checks that the cluster can have light nodes.
 pub(super) fn check_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
-    if node.regions.sharding.client_region.is_some() {
-        return Err(RoleRefusal::RegionsHaveSessions);
+    if let Some(key) = node.regions.sharding.session_key() {
+        return Err(RoleRefusal::RegionsHaveSessions(key));
+    }
+    let pointed = |shard: &Shard| Some(shard.replica()?.home_pointers("").next()?.home.clone());
+    if let Some(home) = node.groups.shards.iter().find_map(pointed) {
+        return Err(RoleRefusal::ShardHasSessions(home));
     }
     let has_sessions = |shard: &&Shard| {
         !is_session_shard(&shard.name)
@@ -59,11 +63,11 @@ pub(super) fn check_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
 /// The configuration does not fit the roles of the nodes.
 pub fn check_role(node: &Member) -> Result<(), Mistake> {
     let light = light_nodes(&node.meta.lock()).pop_first();
-    if let Some(light) = light.filter(|_| node.regions.sharding.client_region.is_some()) {
+    if let Some((light, key)) = light.zip(node.regions.sharding.session_key()) {
         let detail = format!(
             "needs all shards on each node, and node {light} does not store them: remove the key until `meridian cluster copies NODE all` has run for each light node"
         );
-        return Err(Mistake::new("sharding.client_region", detail));
+        return Err(Mistake::new(key, detail));
     }
     Ok(())
 }

@@ -88,13 +88,13 @@ pub(super) fn check_copies(reader: &mut SettingsReader, node: &NodeConfig, shard
     let detail = if !node.copies.is_light() {
         return;
     } else if !reader.is_given("cluster.bind") {
-        "must be all without cluster.bind: no other node could store the other shards"
-    } else if sharding.client_region.is_some() {
-        "must be all with sharding.client_region, which puts sessions into the shards of regions"
+        "must be all without cluster.bind: no other node could store the other shards".to_owned()
+    } else if let Some(key) = sharding.session_key() {
+        format!("must be all with {key}, which puts sessions into the shards of regions")
     } else {
         return;
     };
-    reader.mistake("node.copies", detail.to_owned());
+    reader.mistake("node.copies", detail);
 }
 
 pub(super) fn check(reader: &mut SettingsReader, node: &NodeConfig, cluster: &ClusterConfig) {

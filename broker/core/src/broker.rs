@@ -2,6 +2,8 @@
 //!
 //! `listener ─► connection ─► **broker** ─► shards, delivery, tracking`.
 
+mod session_region;
+
 use std::sync::Arc;
 use std::time::Duration;
 

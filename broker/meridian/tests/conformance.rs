@@ -32,6 +32,15 @@ fn every_conversation_is_the_same_where_each_client_is_on_another_node() {
     every_conversation(|conversation| play(&ports, conversation));
 }
 
+#[test]
+fn every_conversation_is_the_same_with_sessions_in_the_shard_of_a_region() {
+    let by_region = "[sharding]\nregions = ['hel']\nsessions_by_region = true\n\
+                     [geo.regions]\n'*' = 'hel'\n";
+    let cluster = Cluster::start(3, &format!("{}{by_region}", player::LIMITS));
+    let ports = [2, 0, 1].map(|at: usize| cluster.nodes[at].mqtt);
+    every_conversation(|conversation| play(&ports, conversation));
+}
+
 /// Calls `play` with each conversation that works in a cluster, with several at a time.
 fn every_conversation(play: impl Fn(&Conversation) + Sync) {
     let all: Vec<&Conversation> = [

@@ -2,9 +2,23 @@
 //!
 //! Both kinds come from one counter of the shard. The log stores them as plain numbers.
 
+/// Distance from the session epochs of the source shards to those of a new shard. A client that had
+/// a session in a source shard never gets the same epoch again in the new one. The epochs of
+/// pointers begin here, too.
+pub(crate) const EPOCHS_APART: u64 = 1 << 40;
+
 /// The number of a session, for its whole life. Later sessions of the client have higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionEpoch(pub u64);
+
+impl SessionEpoch {
+    /// Whether this session began after `other`, which the same client had in another shard. Low
+    /// epochs do not tell: their shards have counted on their own.
+    #[must_use]
+    pub fn succeeds(self, other: Self) -> bool {
+        self > other && self.0 > EPOCHS_APART
+    }
+}
 
 /// The number of a connection to a session, on any node. Later connections of the client have
 /// higher numbers.

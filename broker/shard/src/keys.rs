@@ -14,6 +14,8 @@ pub(crate) const DEVICE: &[u8] = b"d/";
 /// Ids of earlier positions of a device, by slot.
 pub(crate) const IDS: &[u8] = b"h/";
 pub(crate) const SESSION: &[u8] = b"s/";
+/// Pointers to sessions in other shards.
+pub(crate) const HOME_POINTER: &[u8] = b"s>";
 pub(crate) const QUEUE: &[u8] = b"q/";
 /// Blocks of references in the queues.
 pub(crate) const QUEUE_REFS: &[u8] = b"p/";

@@ -8,12 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::epoch::EPOCHS_APART;
 use crate::log;
 use crate::part::is_of;
-
-/// Distance from the session epochs of the source shards to those of a new shard. A client that had
-/// a session in a source shard never gets the same epoch again in the new one.
-const EPOCHS_APART: u64 = 1 << 40;
 
 /// The part of the shard's metadata that is about regions.
 #[derive(Debug, Default)]

@@ -10,6 +10,7 @@ mod fixes;
 mod forget;
 mod history;
 mod history_work;
+mod homes;
 mod messages;
 mod outline;
 mod presence;
@@ -72,6 +73,7 @@ pub struct ShardState {
     fence_change: Option<log::FenceChange>,
     engine: GeoEngine,
     sessions: StoredSessions,
+    pointers: homes::HomePointers,
     retained: RetainedMessages,
     exactly_once_ids: ExactlyOnceIds,
     connections: Connections,
@@ -139,6 +141,7 @@ impl ShardState {
             fence_change: meta.fence_change,
             engine,
             sessions: StoredSessions::restore(store, meta.subscriptions_revision),
+            pointers: homes::HomePointers::restore(store, meta.revoked_pointer_epoch),
             retained,
             exactly_once_ids: ExactlyOnceIds::restore(store),
             connections: Connections::restore(store),
@@ -241,6 +244,9 @@ impl ShardState {
             Body::OpenSession(open) => self.open_session(open, writes, effects),
             Body::CloseSession(close) => self.sessions.close(&close, self.now_ms, writes, effects),
             Body::EndSession(end) => self.sessions.discard(&end, writes, effects),
+            Body::PointToHome(pointer) => self.point_to_home(pointer, writes),
+            Body::RevokePointers(revoke) => self.revoke_pointers(revoke.upto_epoch),
+            Body::DeletePointers(delete) => self.delete_pointers(&delete, writes),
             Body::Subscribe(subscribe) => self.subscribe(&subscribe, writes, effects),
             Body::Unsubscribe(gone) => self.sessions.unsubscribe(&gone, writes, effects),
             Body::Enqueue(enqueue) => self.enqueue(enqueue, writes, effects),
@@ -332,23 +338,6 @@ impl ShardState {
         Reply::Done
     }
 
-    fn open_session(
-        &mut self,
-        open: log::OpenSession,
-        writes: &mut dyn Writes,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
-        if !open.region.is_empty() && self.regions.is_sealed(&open.region, &open.client_id) {
-            // An existing session stays here. A new one begins in the region's own shard.
-            self.sessions.expire(self.now_ms, writes, effects);
-            if self.sessions.get(&open.client_id).is_none() {
-                return moved(Body::OpenSession(open));
-            }
-        }
-        self.sessions
-            .open(&open, &mut self.next_epoch, self.now_ms, writes, effects)
-    }
-
     fn meta(&self) -> log::ShardMeta {
         let mut meta = log::ShardMeta {
             now_ms: self.now_ms,
@@ -371,6 +360,7 @@ impl ShardState {
             erasures: self.erasures,
             history: self.history,
             pause: self.pause,
+            revoked_pointer_epoch: self.revoked_pointer_epoch(),
             ..Default::default()
         };
         self.regions.save(&mut meta);

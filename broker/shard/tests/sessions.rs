@@ -2,6 +2,7 @@
 
 mod connections;
 mod handover;
+mod homes;
 mod queues;
 mod refs;
 mod subscriptions;

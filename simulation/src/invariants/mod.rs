@@ -170,6 +170,7 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
             left.push(format!("{region} is {stage:?} on node {id}"));
         }
     }
+    let mut homes = Vec::new();
     for shard in node.shards.iter() {
         let Some(state) = shard.replica() else {
             continue;
@@ -189,6 +190,7 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
             left.push(format!("a will is on its way: {will:?}"));
         }
         for session in state.sessions() {
+            homes.push((session.record.client_id.clone(), shard.index));
             if session.queue_len() > 0 {
                 let id = &session.record.client_id;
                 left.push(format!("{id} is owed {} messages", session.queue_len()));
@@ -198,6 +200,10 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
             }
         }
     }
+    homes.retain(|(client_id, home)| node.shards.home_of(client_id) != *home);
+    left.extend(
+        (homes.iter()).map(|stray| format!("node {id} does not find the session {stray:?}")),
+    );
 }
 
 /// Whether the subscriber `seen` must get `published`.

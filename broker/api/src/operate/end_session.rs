@@ -4,7 +4,7 @@
 //! took a device's client id, the device can connect again only when the session has ended.
 
 use meridian_base::runtime;
-use meridian_core::shards::CommandRefusal;
+use meridian_core::shards::{CommandRefusal, SessionPlace};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_node::node::Node;
 use meridian_shard::{MayTakeOver, Reply, log};
@@ -29,7 +29,10 @@ pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Co
     let was_connected =
         session.is_some_and(|session| session.end(ReasonCode::AdministrativeAction));
     for _ in 0..ATTEMPTS_MAX {
-        let home = node.shards.home_of(client_id);
+        let SessionPlace {
+            home,
+            pointer_epoch,
+        } = node.shards.place_of_session(client_id);
         let shard = node.shards.get(home);
         let record = shard.with_session(client_id, |session| session.record.clone());
         let Some(record) = record else {
@@ -37,6 +40,7 @@ pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Co
         };
         let open = log::OpenSession {
             client_id: client_id.to_owned(),
+            pointer_epoch,
             clean_start: true,
             owner: record.owner,
             node: node.id.0,

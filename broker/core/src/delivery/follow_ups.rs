@@ -41,6 +41,8 @@ const FOLLOW_UPS_MAX: usize = 4096;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of scans after which the shards that other nodes lead are asked for the ids of wills.
 const SCANS_PER_QUESTION: u64 = 12;
+/// Interval between two searches for pointers whose sessions have ended.
+const POINTERS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Work to do in a shard.
 #[derive(Debug, PartialEq, Eq)]
@@ -114,6 +116,7 @@ pub async fn run(
         }
         .boxed()
     });
+    let mut pointers = delete_pointers(shards).boxed();
     // The first scan is due at once.
     let (mut poll_at, mut scans) = (runtime::now(), 0_u64);
     loop {
@@ -143,7 +146,21 @@ pub async fn run(
                 None => return,
             },
             () = lanes.work() => {}
+            () = &mut pointers => {}
             _ = stop.changed() => return,
+        }
+    }
+}
+
+/// Deletes the unused pointers of the default shards that this node leads, for ever.
+async fn delete_pointers(shards: &Shards) {
+    loop {
+        runtime::sleep(POINTERS_INTERVAL).await;
+        let defaults = shards.map().defaults();
+        for index in defaults {
+            if let Some(default) = shards.find(index).filter(|shard| shard.leading.leads()) {
+                shards.delete_unused_pointers(default).await;
+            }
         }
     }
 }
@@ -205,7 +222,9 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
             )
         };
         for of in connections {
-            let home = shards.get(shards.home_of(&of.client_id));
+            let Some(home) = shards.certain_home_of(&of.client_id) else {
+                continue;
+            };
             let lives = |state: &ShardState| {
                 let session = state.session(&of.client_id);
                 session.is_some_and(|session| session.record.epoch <= of.session_epoch)
@@ -221,7 +240,9 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
             if once.client_id.starts_with(JOB_ID_MARK) {
                 continue;
             }
-            let home = shards.get(shards.home_of(&once.client_id));
+            let Some(home) = shards.certain_home_of(&once.client_id) else {
+                continue;
+            };
             if once.packet_id == 0 {
                 if is_confirmed(shards, &once) {
                     let shard = shard.index;
@@ -247,10 +268,10 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
 /// Whether this node leads the home of a will, and the will is confirmed. Another leader may be
 /// ahead of this replica.
 fn is_confirmed(shards: &Shards, will: &log::Once) -> bool {
-    let home = shards.get(shards.home_of(&will.client_id));
+    let home = shards.certain_home_of(&will.client_id);
     // The session may have ended in its former home shard, before its region got its own.
     let is_leaving = |of: &Shard| of.state.lock().leaving_will(will).is_some();
-    home.leading.leads() && !shards.iter().any(is_leaving)
+    home.is_some_and(|home| home.leading.leads()) && !shards.iter().any(is_leaving)
 }
 
 async fn perform(

@@ -163,7 +163,9 @@ impl SessionRoutes {
         if !status.queued && !status.has_subscriptions && !self.has_filters(status) {
             return;
         }
-        let handle = self.handle(status);
+        let Some(handle) = self.handle(status) else {
+            return;
+        };
         if !status.owner.is_empty() {
             self.registry.own(&handle, &status.owner);
         }
@@ -286,8 +288,9 @@ impl SessionRoutes {
         known.is_some_and(|handle| !handle.filters.lock().is_empty())
     }
 
-    fn handle(&self, status: &SessionStatus) -> Arc<SessionHandle> {
-        self.known(status).unwrap_or_else(|| {
+    /// `None` if the client has a later session in another shard, and this replica lags.
+    fn handle(&self, status: &SessionStatus) -> Option<Arc<SessionHandle>> {
+        self.known(status).or_else(|| {
             let home = SessionHome {
                 shard: self.shard,
                 epoch: status.epoch,
@@ -297,8 +300,8 @@ impl SessionRoutes {
             // An earlier run of this node may have served the client, or another node.
             handle.served_elsewhere();
             self.registry
-                .replace(Arc::clone(&handle), &self.dispatch.subscriptions);
-            handle
+                .replace(Arc::clone(&handle), &self.dispatch.subscriptions)
+                .then_some(handle)
         })
     }
 

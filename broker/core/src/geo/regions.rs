@@ -25,10 +25,14 @@ impl DeviceRegions {
     /// if there is one.
     #[must_use]
     pub fn of<'a>(&'a self, device: &str, named: Option<&'a str>) -> &'a str {
+        self.listed(device).or(named).unwrap_or(&self.others)
+    }
+
+    /// The region of the longest pattern that matches `device`.
+    pub(crate) fn listed(&self, device: &str) -> Option<&str> {
         let mut by_device = self.by_device.iter();
         let listed = by_device.find(|(pattern, _)| glob_matches(pattern, device));
-        let listed = listed.map(|(_, region)| region.as_str());
-        listed.or(named).unwrap_or(&self.others)
+        listed.map(|(_, region)| region.as_str())
     }
 }
 

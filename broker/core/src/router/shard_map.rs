@@ -39,6 +39,8 @@ pub struct ShardMap {
     regions: Vec<MappedRegion>,
     defaults: Range<usize>,
     client_region: Option<regex::Regex>,
+    /// The value of `sharding.sessions_by_region` on this node.
+    pub(crate) sessions_by_region: bool,
     /// Number of shards that the cluster started with.
     founding: usize,
     /// Shards of removed regions. They keep their places and have no topics.
@@ -101,6 +103,7 @@ impl ShardMap {
             roots,
             regions: Vec::new(),
             client_region,
+            sessions_by_region: false,
         };
         for (at, name) in regions.iter().enumerate() {
             map.insert(MappedRegion {
@@ -112,6 +115,15 @@ impl ShardMap {
             });
         }
         map
+    }
+
+    /// Returns the map with this value of `sharding.sessions_by_region`.
+    #[must_use]
+    pub fn with_sessions_by_region(self, sessions_by_region: bool) -> Self {
+        ShardMap {
+            sessions_by_region,
+            ..self
+        }
     }
 
     /// Returns the map with one more region, whose topics still belong to its former shards. Its

@@ -18,6 +18,9 @@ keys! {
         default_shards: u16 = Key::count(1..=64).or(4).narrow(),
         /// A pattern with a group `region`, which extracts the region from a client id.
         client_region: Option<Regex> = Key::parsed("regular expression", region_pattern),
+        /// New sessions begin in the shard of their region: the one in the client id, the only one
+        /// of the user or the tenant, or the one in `geo.regions`. Excludes light nodes.
+        sessions_by_region: bool = Key::boolean().or(false),
     }
 }
 
@@ -31,6 +34,19 @@ impl Sharding {
             self.default_shards,
             self.client_region.clone(),
         )
+        .with_sessions_by_region(self.sessions_by_region)
+    }
+
+    /// The key that puts sessions into the shards of regions, if one does.
+    #[must_use]
+    pub fn session_key(&self) -> Option<&'static str> {
+        let by_pattern = self
+            .client_region
+            .as_ref()
+            .map(|_| "sharding.client_region");
+        by_pattern.or(self
+            .sessions_by_region
+            .then_some("sharding.sessions_by_region"))
     }
 }
 

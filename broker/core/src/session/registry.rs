@@ -155,13 +155,24 @@ impl Registry {
     }
 
     /// Makes `session` the one of its client id. The previous session is evicted, and its
-    /// subscriptions no longer match.
-    pub fn replace(&self, session: Arc<SessionHandle>, subscriptions: &Subscriptions) {
-        let old = self.sessions.lock().insert(Arc::clone(&session));
+    /// subscriptions no longer match. Returns false, and changes nothing, if the client has begun a
+    /// later session in another shard: the replicas of two shards apply their logs in any order.
+    pub fn replace(&self, session: Arc<SessionHandle>, subscriptions: &Subscriptions) -> bool {
+        let mut sessions = self.sessions.lock();
+        let known = sessions.by_client.get(&session.client_id);
+        if let Some((known, new)) = known.and_then(|known| known.home).zip(session.home)
+            && known.shard != new.shard
+            && known.epoch.succeeds(new.epoch)
+        {
+            return false;
+        }
+        let old = sessions.insert(Arc::clone(&session));
+        drop(sessions);
         if let Some(old) = old.filter(|old| !Arc::ptr_eq(old, &session)) {
             old.evict();
             unsubscribe_all(&old, subscriptions);
         }
+        true
     }
 
     /// A session that is not persistent ended with its connection.

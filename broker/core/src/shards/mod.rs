@@ -22,6 +22,7 @@ mod fake_publisher;
 mod feed;
 mod fixes_queue;
 mod held_ids;
+mod homes;
 mod intake;
 mod leader;
 mod load;
@@ -65,6 +66,7 @@ pub use exports::Exports;
 use feed::EventFeed;
 pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, RedirectRound};
 pub(crate) use held_ids::{HeldIds, WillIds};
+pub use homes::SessionPlace;
 pub use intake::{Gate, Intake};
 pub(crate) use leader::{Leader, Leading};
 pub use load::{LoadCounter, LoadCounts};
@@ -568,18 +570,5 @@ impl Shards {
         let places = self.places.load(Ordering::Acquire);
         let opened = self.list[..places].iter();
         opened.filter_map(|shard| Some(&**shard.get()?))
-    }
-
-    /// The home shard of a client's session. An existing session stays in the shard where it began;
-    /// a new one begins in the shard of its region.
-    #[must_use]
-    pub fn home_of(&self, client_id: &str) -> ShardIndex {
-        let map = self.map();
-        let lives_in = |home: &ShardIndex| {
-            let state = self.get(*home).state.lock();
-            state.session(client_id).is_some()
-        };
-        let former = map.former_homes(client_id).into_iter().find(lives_in);
-        former.unwrap_or_else(|| map.of_client(client_id))
     }
 }

@@ -79,8 +79,9 @@ pub(super) async fn open(
                 .client_region(client_id)
                 .unwrap_or_default()
                 .to_owned(),
+            pointer_epoch: None,
         };
-        let (opened_at, opened) = open_in_log(broker, client_id, home, open).await?;
+        let (opened_at, opened) = open_in_log(broker, client_id, user, open).await?;
         home = opened_at;
         Some(opened)
     } else {
@@ -169,7 +170,7 @@ fn take_mailbox(
     if let Some(user) = &context.identity.user {
         broker.registry.own(&handle, user);
     }
-    broker
+    let is_registered = broker
         .registry
         .replace(Arc::clone(&handle), &broker.dispatch.subscriptions);
     let connection = broker.assign_connection_id();
@@ -188,7 +189,7 @@ fn take_mailbox(
         let record = session.map(|session| &session.record);
         record.is_some_and(|record| record.connected && record.connection_epoch == epoch.0)
     };
-    if connection_epoch.is_some_and(|epoch| !is_newest(epoch)) {
+    if !is_registered || connection_epoch.is_some_and(|epoch| !is_newest(epoch)) {
         handle.evict();
     }
     AcceptedClient {
@@ -238,26 +239,28 @@ async fn publish_due_will(broker: &Broker, client_id: &Text, home: ShardIndex) {
     }
 }
 
-/// Opens the session in the log of its home shard, which is `home` or, if its region moves
-/// meanwhile, another one. Returns the home shard with the session.
+/// Opens the session in the log of its home shard. Returns that shard with the session.
 async fn open_in_log(
     broker: &Broker,
     client_id: &Text,
-    mut home: ShardIndex,
+    user: Option<&str>,
     mut open: log::OpenSession,
 ) -> Result<(ShardIndex, OpenedSession), ReasonCode> {
     let begun = runtime::now();
-    publish_due_will(broker, client_id, home).await;
     let mut drain_requests = 0;
     loop {
+        let place = Box::pin(broker.place_session(client_id, user)).await;
+        let place = place.map_err(|_| ReasonCode::ServerUnavailable)?;
+        let home = place.home;
+        open.pointer_epoch = place.pointer_epoch;
+        publish_due_will(broker, client_id, home).await;
         let body = log::command::Body::OpenSession(open.clone());
         match broker.shards.get(home).propose(body).await {
             Ok(Reply::Opened(opened)) => return Ok((home, *opened)),
             Ok(Reply::NotOwner) => return Err(ReasonCode::NotAuthorized),
-            // The region of the session is just getting a shard of its own.
+            // The region of the session is just getting a shard of its own, or its pointer changed.
             Ok(Reply::Moved(_)) if runtime::since(begun) < NEW_SHARD_TIMEOUT => {
                 runtime::sleep(MOVED_POLL_INTERVAL).await;
-                home = broker.shards.home_of(client_id);
             }
             // This node's replica did not know of that connection yet.
             Ok(Reply::Unheard {

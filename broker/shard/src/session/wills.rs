@@ -20,6 +20,11 @@ impl StoredSessions {
         self.leaving.get(&(client_id.to_owned(), epoch))
     }
 
+    pub(crate) fn has_leaving_will(&self, client_id: &str) -> bool {
+        let mut later = self.leaving.range((client_id.to_owned(), 0)..);
+        later.next().is_some_and(|((of, _), _)| of == client_id)
+    }
+
     pub(crate) fn will_published(&mut self, done: &log::WillPublished, writes: &mut dyn Writes) {
         self.leaving
             .remove(&(done.client_id.clone(), done.connection_epoch));

@@ -22,6 +22,7 @@ impl ShardState {
         self.check_fences();
         self.check_open_devices();
         self.sessions.check(self.next_epoch);
+        self.check_pointers();
         let regions = &self.regions;
         self.retained.check(|topic| regions.is_topic_sealed(topic));
         self.exactly_once_ids.check();

@@ -193,7 +193,7 @@ pub(super) fn command(
         12 => Body::Release(log::Release {
             once: Some(once(input)?),
         }),
-        13 => session_cleanup(input)?,
+        13 => session_cleanup(input, leader.state)?,
         14 => Body::PutFences(put_fences(input, leader.state)?),
         15 => region_command(input, leader.state)?,
         16 => Body::DevicesLeft(log::DevicesLeft {
@@ -208,14 +208,30 @@ pub(super) fn command(
     }))
 }
 
-fn session_cleanup(input: &mut Unstructured<'_>) -> Result<Body> {
-    let (kind, client_id, epoch) = (few(input, 3)?, client(input)?, few(input, 16)?);
+fn session_cleanup(input: &mut Unstructured<'_>, state: &ShardState) -> Result<Body> {
+    let (kind, client_id, epoch) = (few(input, 6)?, client(input)?, few(input, 16)?);
+    let pointer = |client_id| log::HomePointer {
+        client_id,
+        home: "other".to_owned(),
+        epoch,
+    };
     Ok(match kind {
         0 => Body::WillPublished(log::WillPublished {
             client_id,
             connection_epoch: epoch,
         }),
         1 => Body::Forget(log::Forget { client_id, epoch }),
+        2 => Body::PointToHome(pointer(client_id)),
+        3 => Body::RevokePointers(log::RevokePointers { upto_epoch: epoch }),
+        4 => Body::DeletePointers(log::DeletePointers {
+            pointers: vec![
+                state
+                    .home_pointer(&client_id)
+                    .cloned()
+                    .unwrap_or(pointer(client_id)),
+            ],
+            epochs_above: epoch,
+        }),
         _ => Body::EndSession(log::EndSession {
             client_id,
             session_epoch: epoch,
@@ -247,6 +263,7 @@ fn open_session(input: &mut Unstructured<'_>, now_ms: i64) -> Result<log::OpenSe
         node: few(input, 3)?,
         boot: few(input, 3)?,
         owner: input.choose(&["", "", "root", "guest"])?.to_string(),
+        pointer_epoch: maybe(input, |input| few(input, 16))?,
         heard: input.choose(&[u64::MAX, 0, 1, 2, 3, 4])?.to_owned(),
         region: input.choose(&["", "", "esp"])?.to_string(),
     })

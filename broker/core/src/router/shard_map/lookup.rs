@@ -116,15 +116,26 @@ impl ShardMap {
     /// one.
     #[must_use]
     pub fn of_client(&self, client_id: &str) -> ShardIndex {
-        let region = self.client_region(client_id);
+        self.of_client_in(self.client_region(client_id), client_id)
+    }
+
+    /// The same for a client of `region`.
+    pub(crate) fn of_client_in(&self, region: Option<&str>, client_id: &str) -> ShardIndex {
         let region = region.and_then(|region| self.routed(region, client_id));
-        region.map_or_else(|| self.by_hash(&[client_id]), |region| region.shard)
+        region.map_or_else(|| self.default_of_client(client_id), |region| region.shard)
+    }
+
+    /// The default shard of a client id. It depends on no configuration.
+    pub(crate) fn default_of_client(&self, client_id: &str) -> ShardIndex {
+        self.by_hash(&[client_id])
     }
 
     /// Whether new sessions may begin in `shard`.
     #[must_use]
     pub fn takes_sessions(&self, shard: ShardIndex) -> bool {
-        self.client_region.is_some() || self.defaults.contains(&shard.at())
+        self.sessions_by_region
+            || self.client_region.is_some()
+            || self.defaults.contains(&shard.at())
     }
 
     /// Returns former home shards, latest first, where the client may have a session that began

@@ -46,6 +46,16 @@ struct DemoNode {
     folder: PathBuf,
 }
 
+/// Gives the region its own shard, with the sessions of its vehicles.
+fn region_settings(region: &str) -> [(&str, &str); 4] {
+    [
+        ("MERIDIAN__SHARDING__REGIONS", region),
+        ("MERIDIAN__SHARDING__SESSIONS_BY_REGION", "true"),
+        ("MERIDIAN__GEO__REGION", region),
+        ("MERIDIAN__GEO__REGIONS__DEMO-*", region),
+    ]
+}
+
 impl DemoNodes {
     /// Starts `count` nodes with their data below `data_dir`.
     pub(super) fn start(
@@ -73,7 +83,7 @@ impl DemoNodes {
                 .args(["serve", "--until-stdin-ends"])
                 .env("MERIDIAN__NODE__ID", (at + 1).to_string())
                 .env("MERIDIAN__NODE__DATA_DIR", folder.join("data"))
-                .env("MERIDIAN__SHARDING__REGIONS", region)
+                .envs(region_settings(region))
                 .env("MERIDIAN__LISTENERS__TCP__BIND", on(ports.mqtt))
                 .env("MERIDIAN__LISTENERS__WS__BIND", on(ports.ws))
                 .env("MERIDIAN__LISTENERS__HTTP__BIND", on(ports.http))
