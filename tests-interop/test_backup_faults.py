@@ -6,6 +6,7 @@ import os
 import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from conftest import configure
 from fleet_api import done, drive, get, running, until
@@ -37,12 +38,15 @@ def back_up(node, *place):
 
 
 def drive_days(node, device, days_ago, region="hel"):
-    """Publishes positions of past days and one of now, and waits until their hours are closed."""
+    """Publishes positions of past days and one of now."""
     fixes = [{"ts": (TODAY - ago) * DAY_S + 60 * at, "lat": 60 + at / 200, "lon": 25}
              for ago in days_ago for at in range(POSITIONS)]
     done(node, "POST", "publish",
          {"topic": f"gps/{region}/{device}/position", "qos": 1, "payload": json.dumps(fixes)})
     drive(node, device, 61, region=region)
+
+
+def wait_for_figures(node, device):
     until(lambda: get(node, f"figures?device={device}&since={int(time.time()) - 7200}")["data"])
 
 
@@ -71,6 +75,7 @@ def test_the_archive_goes_on_past_a_damaged_object_which_is_found_and_given_up(t
 
     with running(tmp_path, 1, f'[backup]\npath = "{backups}"\n') as [node]:
         drive_days(node, "bus", [6])
+        wait_for_figures(node, "bus")
         node.stop()
         with open(node.folder / "meridian.toml", "a") as file:
             file.write('[history]\narchive_after = "1s"\n')
@@ -121,6 +126,8 @@ def test_a_light_node_backs_up_changed_days_only_and_then_the_shards_that_are_le
         until(placed)
         drive_days(light, "bus", [5, 4, 3])
         drive_days(light, "forgotten", [4])
+        for device in "bus", "forgotten":
+            wait_for_figures(light, device)
         first, second = back_up(light, backups), back_up(light, backups)
         done(light, "DELETE", "devices/forgotten")
         third = back_up(light, backups)
@@ -131,9 +138,10 @@ def test_a_light_node_backs_up_changed_days_only_and_then_the_shards_that_are_le
         until(lambda: all(get(node, "positions/tram") for node in nodes))
         for number in voters["hel"]:
             nodes[int(number) - 1].kill()
-        partial = back_up(light, backups)
+        with ThreadPoolExecutor() as pool:
+            creating = pool.submit(run, "backup", "create", tmp_path / "alone", *api(light))
+            partial, alone = back_up(light, backups), creating.result()
         assert "hel" in partial["gaps"]["missing"] and left in partial["gaps"]["leaderless"]
-        alone = run("backup", "create", tmp_path / "alone", *api(light))
         assert alone.returncode == 0 and "lacks the shard hel" in alone.stderr
 
     assert first["read_bytes"] == first["bytes"]

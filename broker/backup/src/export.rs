@@ -96,18 +96,19 @@ pub async fn export(
     }
     let begun_ms = node.cluster.tracking.dispatch.clocks.now_ms();
     let groups = group_names(node);
-    let sources = ExportSources::choose(node, &storage).await;
-    let sources = sources.filter(|sources| known.is_some() || sources.are_whole());
-    let sources = sources.filter(|_| node.shards.are_open());
-    let ExportSources { shards, gaps, .. } = sources.ok_or(ExportError::Behind)?;
-    let remote = RemoteParts::begin(&node.shards, shards.others, known.as_ref(), &gaps).await?;
+    let begin = || begin_parts(node, &storage, known.as_ref());
+    let (own, remote, gaps) = match begin().await {
+        // A shard that has just lost its majority seems to have a leader for a moment.
+        Err(_) => begin().await?,
+        Ok(begun) => begun,
+    };
     let (frames, ready) = FrameSender::channel(&node.cluster.vitals);
     let export = Export {
         node: Arc::clone(node),
         paths,
         storage,
         groups,
-        own: shards.own,
+        own,
         known,
         gaps,
         remote,
@@ -116,6 +117,20 @@ pub async fn export(
     };
     tokio::task::spawn_blocking(move || export.run());
     Ok(ready)
+}
+
+/// Chooses the replicas, and lets the other nodes begin. Also returns the shards of this node.
+async fn begin_parts(
+    node: &Node,
+    storage: &Storage,
+    known: Option<&KnownDays>,
+) -> Result<(Vec<String>, RemoteParts, BackupGaps), ExportError> {
+    let sources = ExportSources::choose(node, storage).await;
+    let sources = sources.filter(|sources| known.is_some() || sources.are_whole());
+    let sources = sources.filter(|_| node.shards.are_open());
+    let ExportSources { shards, gaps, .. } = sources.ok_or(ExportError::Behind)?;
+    let remote = RemoteParts::begin(&node.shards, shards.others, known, &gaps).await?;
+    Ok((shards.own, remote, gaps))
 }
 
 /// The meta group and all shards, also those without a replica here.
