@@ -70,19 +70,9 @@ impl HistoryKeeper {
         }
     }
 
-    /// Calls `read` with the history of all shards, on a thread that may block. The history has all
-    /// that this node had applied at the call. Shards without a replica are read from other nodes.
-    ///
-    /// # Errors
-    /// [`HistoryError`].
-    pub async fn read<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
-    ) -> Result<T, HistoryError> {
-        self.read_without(&[], read).await
-    }
-
-    /// Like [`HistoryKeeper::read`], without the shards `left_out`.
+    /// Calls `read` with the history of all shards but `left_out`, on a thread that may block. The
+    /// history has all that this node had applied at the call. Shards without a replica, and days
+    /// that are not copied yet, are read from other nodes.
     ///
     /// # Errors
     /// [`HistoryError`].
