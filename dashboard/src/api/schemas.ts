@@ -5,7 +5,6 @@ export interface components {
     ImportedUsers: {
       preview?: components['schemas']['FilePreview'];
       rules: components['schemas']['ImportedRecords'];
-      short_passwords: string[];
       users: components['schemas']['ImportedRecords'];
       users_in_file: number;
     };
@@ -362,6 +361,7 @@ export interface components {
       lat?: number;
       lon?: number;
       reason?: string;
+      region?: string;
       result: 'reported' | 'filtered' | 'late' | 'duplicate' | 'rejected' | 'corrected';
       ts?: number;
     };
@@ -581,6 +581,7 @@ export interface components {
       groups?: components['schemas']['Group'][];
       heard_ms_ago?: number;
       hears?: number[];
+      history_free_bytes?: number;
       id: number;
       known_copies?: components['schemas']['Copies'];
       leaving: boolean;
@@ -835,9 +836,11 @@ export interface components {
       cursor: string | null;
       hint?: string;
       log_since?: number | null;
+      missing_shards?: string[];
       next?: string;
     };
     SavedAlertRule: {
+      by: string | null;
       failures: components['schemas']['DeliveryFailure'][];
       id: string;
       settings: components['schemas']['AlertRule'];
@@ -918,8 +921,10 @@ export interface components {
     Change: {
       action: string;
       address: string;
+      id?: string;
       node: number;
       object: string;
+      regions?: string[];
       result: components['schemas']['ChangeResult'];
       tenant?: string;
       ts: number;
