@@ -524,9 +524,9 @@ impl<E: EventSource> Driver<E> {
     /// Updates the cursors in the status. The state does not change: a destination that hangs at
     /// each write can often be opened, and would seem to work during each attempt.
     fn update_cursors(&self, progress: &SinkProgress) {
-        let notice = self.sink.notice();
-        let of_replay = || self.replay_retry.as_ref().map(ReplayRetry::notice);
-        let notice = notice.or_else(of_replay);
+        // The notice of a sink can stay for ever, and must not hide a replay that fails.
+        let of_replay = self.replay_retry.as_ref().map(ReplayRetry::notice);
+        let notice = of_replay.or_else(|| self.sink.notice());
         let mut status = lock(&self.status);
         status.notice = notice;
         status.cursors.clone_from(&progress.cursors);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
-use tokio_postgres::config::Host;
+use tokio_postgres::config::{Host, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, IsolationLevel, NoTls, Transaction};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -53,6 +53,13 @@ impl PostgresConnection {
             .await
     }
 
+    /// Waits for the end of the connection. Must not be called again after it has returned.
+    pub(super) async fn closed(&mut self) {
+        if let Err(error) = (&mut self.task).await {
+            tracing::debug!(%error, "The task of the connection to the database has failed");
+        }
+    }
+
     /// Returns the statements that set up a transaction of this sink.
     pub(super) fn settings(&self) -> String {
         // The server enforces the time limit, too, so that an abandoned statement does not keep its
@@ -82,6 +89,8 @@ pub(super) async fn connect(options: &TimescaleOptions) -> Result<PostgresConnec
     let timeout = options.timeout;
     let mut server = options.server.clone();
     server
+        // The first of several hosts or addresses may be a replica.
+        .target_session_attrs(TargetSessionAttrs::ReadWrite)
         .connect_timeout(timeout.min(CONNECT_TIMEOUT_MAX))
         .tcp_user_timeout(timeout)
         .keepalives_idle(timeout);

@@ -8,6 +8,7 @@
 mod additions;
 mod connection;
 mod corrections;
+mod extensions;
 mod failure;
 mod figures;
 mod options;

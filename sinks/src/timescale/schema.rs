@@ -6,6 +6,7 @@ use tokio_postgres::Transaction;
 
 use super::TimescaleOptions;
 use super::connection::PostgresConnection;
+use super::extensions::{Edition, Extensions};
 use super::failure::{error_text, sink_error};
 use crate::sink::SinkError;
 
@@ -73,56 +74,49 @@ async fn version(work: &Transaction<'_>) -> Result<usize, tokio_postgres::Error>
     Ok(usize::try_from(version).unwrap_or(0))
 }
 
-/// Sets up the features of installed extensions. If an extension refuses a step, a warning is
-/// logged, and rows are written all the same.
+/// Sets up the features of installed extensions. Returns notices about the features that are
+/// missing; rows are written all the same.
 pub(super) async fn extend(
     connection: &mut PostgresConnection,
     options: &TimescaleOptions,
-) -> Result<(), SinkError> {
+) -> Result<Vec<String>, SinkError> {
     let extensions = extensions(connection).await?;
-    let has = |name: &str| extensions.iter().any(|extension| extension == name);
-    if has("postgis") {
+    let mut notices = Vec::from_iter(extensions.notice(options));
+    let mut steps = Vec::new();
+    if extensions.has_postgis {
         // PostGIS first, because TimescaleDB does not add a computed column to a table with
         // compression.
-        step(connection, options, "the column location", POSTGIS).await?;
+        steps.push(("the column location", POSTGIS.to_owned()));
     }
-    if has("timescaledb") {
+    if extensions.timescaledb.is_some() {
+        steps.push(("hypertables", hypertables(&EVENTS)));
+    }
+    if extensions.timescaledb == Some(Edition::Community) {
         if refreshed(options.retention).is_none() {
-            tracing::warn!(
-                sink = %options.sink,
-                "The retention is too short to keep the hours of positions_hourly: set retention to 4h or more"
-            );
+            let notice = "the retention is too short to keep the hours of positions_hourly: set \
+                          retention to 4h or more";
+            notices.push(notice.to_owned());
         }
-        for (name, sql) in timescale_steps(options) {
-            step(connection, options, name, &sql).await?;
-        }
-    } else if options.retention.is_some() {
-        tracing::warn!(
-            sink = %options.sink,
-            "The database has no TimescaleDB extension: retention has no effect"
-        );
+        steps.extend(community_steps(options));
     }
-    Ok(())
+    notices.extend(run_steps(connection, steps).await?);
+    Ok(notices)
 }
 
-/// The installed extensions that this sink uses.
-async fn extensions(connection: &mut PostgresConnection) -> Result<Vec<String>, SinkError> {
+async fn extensions(connection: &mut PostgresConnection) -> Result<Extensions, SinkError> {
     let error = |error| sink_error(&error);
     let work = connection.begin().await.map_err(error)?;
-    let select =
-        "select extname::text from pg_extension where extname in ('timescaledb', 'postgis')";
-    let rows = work.query(select, &[]).await.map_err(error)?;
-    // Consumes the rows. They keep their prepared statement, which must end before the transaction.
-    let extensions = rows.into_iter().map(|row| row.get(0)).collect();
+    let extensions = Extensions::read(&work).await.map_err(error)?;
     work.commit().await.map_err(error)?;
     Ok(extensions)
 }
 
-/// Creates the table of messages if it is missing, and sets up its features.
+/// Creates the table of messages if it is missing, and sets up its features. Returns notices about
+/// the features that the database has refused.
 pub(super) async fn add_messages(
     connection: &mut PostgresConnection,
     options: &TimescaleOptions,
-) -> Result<(), SinkError> {
+) -> Result<Vec<String>, SinkError> {
     let created = async {
         let work = connection.begin().await?;
         let is_new = create_messages(&work).await?;
@@ -132,13 +126,12 @@ pub(super) async fn add_messages(
     if created.await.map_err(|error| sink_error(&error))? {
         tracing::info!(sink = %options.sink, "Created the table of messages");
     }
-    let extensions = extensions(connection).await?;
-    if extensions
-        .iter()
-        .any(|extension| extension == "timescaledb")
-    {
-        let table = ["meridian_messages"];
-        let mut steps = vec![("the hypertable of messages", hypertables(&table))];
+    let Some(edition) = extensions(connection).await?.timescaledb else {
+        return Ok(Vec::new());
+    };
+    let table = ["meridian_messages"];
+    let mut steps = vec![("the hypertable of messages", hypertables(&table))];
+    if edition == Edition::Community {
         if options.compress_after.is_some() {
             steps.push(("the compression of messages", compression(&table, "topic")));
         }
@@ -151,11 +144,8 @@ pub(super) async fn add_messages(
                 &table,
             ) + &policy("retention", "drop_after", options.retention, &table),
         ));
-        for (name, sql) in steps {
-            step(connection, options, name, &sql).await?;
-        }
     }
-    Ok(())
+    run_steps(connection, steps).await
 }
 
 /// Creates the table of messages if it is missing. Returns `false` if it exists.
@@ -307,8 +297,8 @@ fn compression(tables: &[&str], segment: &str) -> String {
     )
 }
 
-fn timescale_steps(options: &TimescaleOptions) -> Vec<(&'static str, String)> {
-    let mut steps = vec![("hypertables", hypertables(&EVENTS))];
+fn community_steps(options: &TimescaleOptions) -> Vec<(&'static str, String)> {
+    let mut steps = Vec::new();
     if options.compress_after.is_some() {
         steps.push(("compression", compression(&EVENTS, "device")));
     }
@@ -350,28 +340,41 @@ const HOURLY: &str = "do $$ begin
     end if;
 end $$";
 
-/// Runs one step in a transaction. An error from the server is logged as a warning; a lost
-/// connection is returned as an error.
-async fn step(
+/// Runs each step in a transaction of its own, and returns a notice for each that the server has
+/// refused. A lost connection is an error.
+async fn run_steps(
     connection: &mut PostgresConnection,
-    options: &TimescaleOptions,
-    name: &str,
-    sql: &str,
-) -> Result<(), SinkError> {
-    let done = async {
-        let work = connection.begin().await?;
-        work.execute("select pg_advisory_xact_lock($1)", &[&LOCK])
-            .await?;
-        work.batch_execute(sql).await?;
-        work.commit().await
-    };
-    match done.await {
-        Err(error) if error.as_db_error().is_none() => Err(sink_error(&error)),
-        Err(error) => {
-            let error = error_text(&error);
-            tracing::warn!(sink = %options.sink, error, "Could not create {name}; continuing without it");
-            Ok(())
+    steps: Vec<(&'static str, String)>,
+) -> Result<Vec<String>, SinkError> {
+    let mut notices = Vec::new();
+    for (name, sql) in steps {
+        let done = async {
+            let work = connection.begin().await?;
+            work.execute("select pg_advisory_xact_lock($1)", &[&LOCK])
+                .await?;
+            work.batch_execute(&sql).await?;
+            work.commit().await
+        };
+        match done.await {
+            Err(error) if error.as_db_error().is_none() => return Err(sink_error(&error)),
+            Err(error) => notices.push(format!("could not create {name}: {}", error_text(&error))),
+            Ok(()) => {}
         }
-        Ok(()) => Ok(()),
+    }
+    Ok(notices)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hours_whose_rows_are_dropped_are_not_refreshed() {
+        let hours = |count: u64| Some(Duration::from_secs(count * 3600));
+        assert_eq!(refreshed(None), hours(168));
+        assert_eq!(refreshed(hours(720)), hours(168));
+        assert_eq!(refreshed(hours(72)), hours(71));
+        assert_eq!(refreshed(hours(4)), hours(3));
+        assert_eq!(refreshed(hours(3)), None);
     }
 }

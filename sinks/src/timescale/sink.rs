@@ -7,6 +7,7 @@ use futures::future::join;
 use super::TimescaleOptions;
 use super::additions::Additions;
 use super::connection::{PostgresConnection, connect};
+use super::extensions::Extensions;
 use super::failure::sink_error;
 use super::rows::Way;
 use super::schema::{add_messages, apply, extend, migrate};
@@ -25,7 +26,7 @@ pub struct TimescaleSink {
     options: TimescaleOptions,
     allowance: DeadLetterBudget,
     open: Option<OpenPostgres>,
-    /// Names the events that the sink cannot store, and the remedy.
+    /// Names the features, tables and rights that the database lacks, and the remedy.
     notice: Option<String>,
 }
 
@@ -35,6 +36,10 @@ struct OpenPostgres {
     cursors: Cursors,
     /// The table of messages is ready. It is created for the first message.
     has_messages: bool,
+    /// A transaction with cursors was committed on this connection.
+    has_written: bool,
+    /// Notices about the features of extensions that are missing.
+    missing_features: Vec<String>,
     additions: Additions,
     /// Time of the last attempt to create the additions.
     tried_at: Instant,
@@ -54,10 +59,13 @@ impl TimescaleSink {
     }
 
     /// Updates the notice, and logs a new one.
-    fn report(&mut self, additions: &Additions) {
-        let notice = additions.notice();
+    fn report(&mut self, missing_features: &[String], additions: &Additions) {
+        // The additions are last, because their notice ends with statements to copy.
+        let mut notices = missing_features.to_vec();
+        notices.extend(additions.notice());
+        let notice = (!notices.is_empty()).then(|| notices.join("; "));
         if notice.is_some() && notice != self.notice {
-            tracing::warn!(sink = %self.options.sink, notice, "Tables or rights are missing");
+            tracing::warn!(sink = %self.options.sink, notice, "The database lacks features, tables or rights");
         }
         self.notice = notice;
     }
@@ -72,7 +80,8 @@ impl OpenPostgres {
     ) -> Result<(), SinkError> {
         let is_message = |record: &Record| matches!(record.content, Content::Message(_));
         if !self.has_messages && batch.iter().any(is_message) {
-            add_messages(&mut self.connection, options).await?;
+            let refused = add_messages(&mut self.connection, options).await?;
+            self.missing_features.extend(refused);
             self.has_messages = true;
         }
         if !self.additions.is_complete() && self.tried_at.elapsed() >= CREATE_INTERVAL {
@@ -101,8 +110,8 @@ impl Sink for TimescaleSink {
         let mut connection = connect(&self.options).await?;
         migrate(&mut connection, &self.options).await?;
         let additions = create_additions(&mut connection).await?;
-        self.report(&additions);
-        extend(&mut connection, &self.options).await?;
+        let missing_features = extend(&mut connection, &self.options).await?;
+        self.report(&missing_features, &additions);
         let error = |error| sink_error(&error);
         let work = connection.begin().await.map_err(error)?;
         check_types(&work, &additions, false).await?;
@@ -124,6 +133,8 @@ impl Sink for TimescaleSink {
             connection,
             cursors: cursors.clone(),
             has_messages: false,
+            has_written: false,
+            missing_features,
             additions,
             tried_at: Instant::now(),
         });
@@ -150,7 +161,7 @@ impl Sink for TimescaleSink {
             // An administrator or another node may have added them.
             open.additions = Additions::read(&work).await.map_err(error)?;
         }
-        self.report(&open.additions);
+        self.report(&open.missing_features, &open.additions);
         // A replay moves no cursor, and its rows usually exist already.
         let way = if *cursors == open.cursors {
             Way::Staged
@@ -175,11 +186,24 @@ impl Sink for TimescaleSink {
         self.allowance.spend(dead.len(), accepted);
         let dead_letters = dead.len() as u64;
         open.cursors.clone_from(cursors);
+        open.has_written = true;
         self.open = Some(open);
         Ok(Confirmed {
             dead_letters,
             unsent: 0,
         })
+    }
+
+    /// A replica that takes over may lack the last transactions, so the cursors are read again
+    /// without a wait for the next event. A connection that has written nothing is not replaced:
+    /// some providers close it to suspend an idle database.
+    async fn idle(&mut self) -> SinkError {
+        match &mut self.open {
+            Some(open) if open.has_written => open.connection.closed().await,
+            _ => std::future::pending().await,
+        }
+        self.open = None;
+        SinkError::Retry("the connection to the database was closed".into())
     }
 
     fn resumed(&mut self) {
@@ -208,16 +232,18 @@ impl Sink for TimescaleSink {
         apply(&work).await?;
         let additions = Additions::create(&mut work).await.map_err(error)?;
         let rejected = try_writes(&mut work, &self.options, &additions).await?;
+        let extensions = Extensions::read(&work).await.map_err(error)?;
         work.rollback().await.map_err(error)?;
         let tables = if is_made { "exist" } else { "can be created" };
         let rows = match rejected {
             None => "accept rows".to_owned(),
             Some(reason) => format!("reject the row of this test: {reason}"),
         };
-        let notice = additions.notice().map(|notice| format!("; {notice}"));
-        Ok(format!(
-            "{version} answers; the tables {tables}, and {rows}{}",
-            notice.unwrap_or_default()
-        ))
+        let mut parts = vec![format!(
+            "{version} answers; the tables {tables}, and {rows}"
+        )];
+        parts.extend(extensions.notice(&self.options));
+        parts.extend(additions.notice());
+        Ok(parts.join("; "))
     }
 }
