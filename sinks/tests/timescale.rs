@@ -23,7 +23,8 @@ use crate::support::{Growing, Logs, quick, record, records, until};
 
 fn options(postgres: &Postgres) -> TimescaleOptions {
     let mut options = TimescaleOptions::new("history", &postgres.url(), None).unwrap();
-    options.timeout = Duration::from_secs(1);
+    // Each connection loads the libraries of the extensions.
+    options.timeout = Duration::from_secs(if postgres.has_extensions() { 20 } else { 1 });
     options
 }
 

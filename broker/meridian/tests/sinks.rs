@@ -197,7 +197,7 @@ async fn only_the_leader_of_a_shard_writes_it_to_a_shared_database() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_the_event_log_exactly_while_the_leader_of_three_nodes_is_killed() {
-    let postgres = Postgres::start();
+    let postgres = Postgres::with_extensions();
     let mut cluster = tokio::task::block_in_place(|| Cluster::start(3, &config(&postgres.url())));
     cluster.nodes[0].put_fences(&["helsinki"]);
     let acknowledged = Arc::new(AtomicUsize::new(0));

@@ -14,17 +14,11 @@ use std::time::{Duration, Instant};
 
 use super::process::{alive, free_port, signal};
 
-/// Environment variable with the program folder of a PostgreSQL that has TimescaleDB. All databases
-/// get the extension then.
-pub const WITH_TIMESCALEDB: &str = "MERIDIAN_TIMESCALEDB";
-
-pub fn has_timescaledb() -> bool {
-    std::env::var_os(WITH_TIMESCALEDB).is_some()
-}
-
 /// A PostgreSQL server. It is ended by its pid when this value is dropped.
 pub struct Postgres {
     folder: tempfile::TempDir,
+    /// The folder with the programs of the server.
+    programs: PathBuf,
     pub port: u16,
     options: Vec<String>,
     child: Option<Child>,
@@ -38,23 +32,40 @@ impl Postgres {
         postgres
     }
 
+    /// Starts a server whose database has TimescaleDB and PostGIS.
+    pub fn with_extensions() -> Self {
+        let mut postgres = Self::prepare_with(timescaledb_programs());
+        postgres.option("shared_preload_libraries=timescaledb");
+        postgres.option("timescaledb.telemetry_level=off");
+        postgres.run();
+        postgres.query("create extension timescaledb; create extension postgis");
+        postgres
+    }
+
+    pub fn has_extensions(&self) -> bool {
+        self.options
+            .iter()
+            .any(|option| option.contains("timescaledb"))
+    }
+
     /// Prepares a server without starting it. Each of its `options` is passed to the server with
     /// `-c`.
     pub fn prepare() -> Self {
+        Self::prepare_with(system_programs())
+    }
+
+    fn prepare_with(programs: PathBuf) -> Self {
         let folder = tempfile::tempdir().unwrap();
         if let Some((uid, gid)) = other_user() {
             chown(folder.path(), Some(uid), Some(gid)).unwrap();
         }
-        let mut postgres = Postgres {
+        let postgres = Postgres {
             folder,
+            programs,
             port: free_port(),
             options: Vec::new(),
             child: None,
         };
-        if has_timescaledb() {
-            postgres.option("shared_preload_libraries=timescaledb");
-            postgres.option("timescaledb.telemetry_level=off");
-        }
         let copied = Command::new("cp")
             .arg("--archive")
             .arg(postgres.empty_cluster())
@@ -67,9 +78,13 @@ impl Postgres {
 
     /// Returns a data folder that all tests copy, because `initdb` takes a second.
     fn empty_cluster(&self) -> PathBuf {
-        let program = std::fs::metadata(binary("initdb")).unwrap();
+        let program = std::fs::metadata(self.programs.join("initdb")).unwrap();
         let owner = std::fs::metadata(self.folder.path()).unwrap().uid();
-        let name = format!("meridian-initdb-{}-{owner}", program.ctime());
+        let name = format!(
+            "meridian-initdb-{}-{}-{owner}",
+            program.ino(),
+            program.ctime()
+        );
         let folder = std::env::temp_dir().join(name);
         // The lock is held until the folder is complete.
         let lock = File::create(folder.with_extension("lock")).unwrap();
@@ -140,9 +155,6 @@ impl Postgres {
         let there = "select count(*) from pg_database where datname = 'meridian'";
         if self.psql("postgres", there).unwrap() == "0" {
             self.psql("postgres", "create database meridian").unwrap();
-            if has_timescaledb() {
-                self.query("create extension if not exists timescaledb");
-            }
         }
     }
 
@@ -214,7 +226,7 @@ impl Postgres {
     }
 
     fn command(&self, name: &str) -> Command {
-        let mut command = Command::new(binary(name));
+        let mut command = Command::new(self.programs.join(name));
         command
             .arg("-D")
             .arg(self.folder.path().join("data"))
@@ -234,7 +246,7 @@ impl Drop for Postgres {
 }
 
 fn psql(port: u16, database: &str, sql: &str) -> Result<String, String> {
-    let done = Command::new(binary("psql"))
+    let done = Command::new(system_programs().join("psql"))
         .args(["-h", "127.0.0.1", "-U", "meridian", "-d", database, "-At"])
         .args(["-p", &port.to_string(), "-v", "ON_ERROR_STOP=1"])
         .args(["-X", "-q", "-c", sql])
@@ -270,12 +282,24 @@ pub fn other_user() -> Option<(u32, u32)> {
     (id(&["-u"]) == 0).then(|| (id(&["-u", "postgres"]), id(&["-g", "postgres"])))
 }
 
-/// Returns the path of a server program. Debian installs them by version, outside the search path;
-/// the newest version is used.
-fn binary(name: &str) -> PathBuf {
-    if let Some(folder) = std::env::var_os(WITH_TIMESCALEDB) {
-        return Path::new(&folder).join(name);
-    }
+/// Returns the program folder that `MERIDIAN_TIMESCALEDB` names, or else that of
+/// `scripts/setup-timescaledb`.
+fn timescaledb_programs() -> PathBuf {
+    let variable = |name: &str| std::env::var_os(name).map(PathBuf::from);
+    let folder = variable("MERIDIAN_TIMESCALEDB").unwrap_or_else(|| {
+        let cache =
+            variable("XDG_CACHE_HOME").unwrap_or_else(|| variable("HOME").unwrap().join(".cache"));
+        cache.join("meridian/timescaledb")
+    });
+    // The user of the server may be unable to read the folder of the link.
+    folder
+        .canonicalize()
+        .expect("TimescaleDB is missing: run scripts/setup --tests")
+}
+
+/// Returns the program folder of the system's PostgreSQL. Debian installs the programs by version,
+/// outside the search path; the newest version is used.
+fn system_programs() -> PathBuf {
     let mut versions: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
         .into_iter()
         .flatten()
@@ -288,8 +312,8 @@ fn binary(name: &str) -> PathBuf {
         name.and_then(|name| name.parse::<u32>().ok()).unwrap_or(0)
     };
     versions.sort_by_key(|path| number(path));
-    let found = versions.pop().map(|path| path.join("bin").join(name));
-    found
-        .filter(|path| path.exists())
-        .unwrap_or_else(|| panic!("PostgreSQL's {name} is missing: run scripts/setup --tests"))
+    let newest = versions
+        .pop()
+        .expect("PostgreSQL is missing: run scripts/setup --tests");
+    newest.join("bin")
 }

@@ -129,7 +129,7 @@ async fn alerts_are_right_in_each_order_of_arrival_and_after_a_replay() {
 
 #[tokio::test]
 async fn a_correction_keeps_what_was_said_and_replaces_a_row_of_the_same_time() {
-    let postgres = Postgres::start();
+    let postgres = Postgres::with_extensions();
     let mut writer = TableWriter::open("history", &postgres.url()).await;
     let mut right = Alert {
         trip_started_ts_ms: Some(TS_MS - 1000),

@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use meridian_sinks::Sink as _;
-use meridian_sinks::timescale::{TimescaleOptions, TimescaleSink};
+use meridian_sinks::timescale::TimescaleSink;
 
 use super::{cursors, expected, options, places, sink, write};
-use crate::support::postgres::{Postgres, has_timescaledb};
+use crate::support::postgres::Postgres;
 use crate::support::records;
+
+fn is_community(postgres: &Postgres) -> bool {
+    postgres.query("show timescaledb.license") == "timescale"
+}
 
 #[tokio::test]
 async fn with_postgis_positions_have_a_place_that_can_be_asked_for() {
-    let postgres = Postgres::start();
-    postgres.query("create extension postgis");
+    let postgres = Postgres::with_extensions();
     let mut sink = sink(&postgres);
     sink.open(&[]).await.unwrap();
     write(&mut sink, 0, 9).await.unwrap();
@@ -22,7 +25,7 @@ async fn with_postgis_positions_have_a_place_that_can_be_asked_for() {
     assert_eq!(postgres.query(near), "6");
     let far = near.replace(", 12)", ", 11)");
     assert_eq!(postgres.query(&far), "0");
-    if has_timescaledb() {
+    if is_community(&postgres) {
         postgres.query("select compress_chunk(c) from show_chunks('positions') c");
         write(&mut sink, 9, 18).await.unwrap();
         assert_eq!(postgres.query(near), "12");
@@ -55,15 +58,9 @@ async fn late_positions_do_not_exceed_the_limit_for_compressed_chunks() {
 }
 
 #[tokio::test]
-#[ignore = "needs TimescaleDB, see docs/internals/testing.md"]
 async fn with_timescaledb_there_are_chunks_and_what_the_licence_permits() {
-    assert!(
-        has_timescaledb(),
-        "MERIDIAN_TIMESCALEDB names no PostgreSQL"
-    );
-    let postgres = Postgres::start();
+    let postgres = Postgres::with_extensions();
     let mut options = options(&postgres);
-    options.timeout = Duration::from_secs(20);
     options.retention = Some(Duration::from_secs(36_500 * 86_400));
     let mut sink = TimescaleSink::new(options);
     sink.open(&[]).await.unwrap();
@@ -76,7 +73,8 @@ async fn with_timescaledb_there_are_chunks_and_what_the_licence_permits() {
     let chunks =
         "select count(*) from timescaledb_information.chunks where hypertable_name = 'positions'";
     assert_eq!(postgres.query(chunks), "1");
-    let is_community = postgres.query("show timescaledb.license") == "timescale";
+    let is_community = is_community(&postgres);
+    assert_eq!(sink.notice().is_none(), is_community);
     if is_community {
         let jobs = "select proc_name, count(*) from timescaledb_information.jobs \
                     where proc_name like 'policy%' and hypertable_name is not null group by 1 order by 1";
@@ -107,12 +105,11 @@ async fn with_timescaledb_there_are_chunks_and_what_the_licence_permits() {
 
 /// Calls the jobs of the extension, instead of waiting for its scheduler.
 #[tokio::test]
-#[ignore = "needs TimescaleDB, see docs/internals/testing.md"]
+#[ignore = "needs the community edition, see docs/internals/optional-tests.md"]
 async fn with_timescaledb_hours_outlive_their_rows_and_the_newest_are_there() {
-    let postgres = Postgres::start();
+    let postgres = Postgres::with_extensions();
     let open = async |retention_days: Option<u64>, compress_after| {
         let mut options = options(&postgres);
-        options.timeout = Duration::from_secs(20);
         options.retention = retention_days.map(|days| Duration::from_secs(days * 86_400));
         options.compress_after = compress_after;
         let mut sink = TimescaleSink::new(options);
@@ -142,6 +139,12 @@ async fn with_timescaledb_hours_outlive_their_rows_and_the_newest_are_there() {
     let settled = postgres.query(jobs);
     open(None, week).await;
     assert_eq!(postgres.query(jobs), settled);
+    // A policy with another age is still the same job, and so keeps its schedule.
+    let ids = "select job_id from timescaledb_information.jobs order by 1";
+    let ids_before = postgres.query(ids);
+    open(None, Some(Duration::from_secs(8 * 86_400))).await;
+    assert_ne!(postgres.query(jobs), settled);
+    assert_eq!(postgres.query(ids), ids_before);
     open(Some(3), None).await;
     let changed = postgres.query(jobs);
     assert!(
@@ -170,130 +173,22 @@ async fn with_timescaledb_hours_outlive_their_rows_and_the_newest_are_there() {
 }
 
 #[tokio::test]
-async fn a_failing_extension_does_not_prevent_writes() {
-    if has_timescaledb() {
-        // The extension is installed here, and does not refuse anything.
-        return;
-    }
-    let postgres = Postgres::start();
-    // Register the extension by name only, without any of its functions.
-    postgres.query(
-        "insert into pg_extension (oid, extname, extowner, extnamespace, extrelocatable, extversion) \
-         select 99999, 'timescaledb', extowner, extnamespace, false, '0' from pg_extension limit 1",
-    );
-    let mut sink = sink(&postgres);
+async fn a_missing_or_refusing_extension_is_named_and_does_not_prevent_writes() {
+    let postgres = Postgres::with_extensions();
+    postgres.query("drop extension timescaledb");
+    let mut options = options(&postgres);
+    options.retention = Some(Duration::from_secs(36_500 * 86_400));
+    let mut sink = TimescaleSink::new(options);
     sink.open(&[]).await.unwrap();
     write(&mut sink, 0, 9).await.unwrap();
-    assert_eq!(places(&postgres), expected("s", 9));
-}
-
-/// Prepares a database with the stand-in for TimescaleDB, and policies as an earlier release made
-/// them.
-fn with_policies() -> Postgres {
-    let postgres = Postgres::start();
-    postgres.query(include_str!("../support/timescaledb.sql"));
-    postgres.query(
-        "select add_compression_policy('positions_hourly', interval '7 days'); \
-         update timescaledb_information.jobs set hypertable_name = 'positions', schedule_interval = '5 days'; \
-         select add_continuous_aggregate_policy('positions_hourly', interval '7 days', interval '1 hour', interval '30 minutes')",
-    );
-    postgres
-}
-
-#[tokio::test]
-async fn hours_of_positions_outlive_the_rows_that_retention_drops() {
-    if has_timescaledb() {
-        // The test with the extension itself covers this.
-        return;
+    for said in [sink.notice().unwrap(), sink.test().await.unwrap()] {
+        assert!(said.contains("no TimescaleDB, so retention"), "{said}");
     }
-    for days in [1, 3, 30] {
-        let postgres = with_policies();
-        let mut options = options(&postgres);
-        options.retention = Some(Duration::from_secs(days * 86_400));
-        TimescaleSink::new(options).open(&[]).await.unwrap();
-        postgres.query(
-            "insert into positions (time, device, region, lat, lon, odometer_calc_m, fences, suppressed, late, received, \
-                event_id, shard, \"offset\") \
-             select now() - hours * interval '1 hour', 'd', 'r', 0, 0, 0, '{}', 0, false, now(), 's-' || hours, 's', hours \
-                from generate_series(2, 166) hours; \
-             insert into positions_hourly select date_trunc('hour', time), count(*) from positions group by 1",
-        );
-        let hours = postgres.count("positions_hourly");
-        postgres.query("select run_jobs()");
-        assert_eq!(postgres.count("positions_hourly"), hours, "{days} days");
-        assert!(postgres.count("positions") <= (days + 1) * 24);
-    }
-    // No hour can be refreshed before its rows are dropped.
-    let postgres = with_policies();
-    let mut options = options(&postgres);
-    options.retention = Some(Duration::from_secs(3 * 3600));
-    TimescaleSink::new(options).open(&[]).await.unwrap();
-    let refresh =
-        "select count(*) from timescaledb_information.jobs where proc_name like '%refresh%'";
-    assert_eq!(postgres.query(refresh), "0");
-}
-
-#[tokio::test]
-async fn policies_are_changed_only_where_they_differ_and_off_removes_them() {
-    if has_timescaledb() {
-        return;
-    }
-    let postgres = with_policies();
-    let jobs = || {
-        postgres.query(
-            "select job_id, proc_name, hypertable_name, schedule_interval, config from timescaledb_information.jobs order by 1",
-        )
-    };
-    let mut options = options(&postgres);
-    let open = async |options: &TimescaleOptions| {
-        let mut sink = TimescaleSink::new(options.clone());
-        sink.open(&[]).await.unwrap();
-    };
-    open(&options).await;
-    let first = jobs();
-    assert!(
-        first.starts_with(
-            "1|policy_compression|positions|5 days|{\"compress_after\": \"7 days\"}\n"
-        ),
-        "{first}"
-    );
-    open(&options).await;
-    assert_eq!(jobs(), first);
-    options.compress_after = Some(Duration::from_secs(2 * 86_400));
-    open(&options).await;
-    let changed = jobs();
-    assert!(
-        changed.starts_with(
-            "1|policy_compression|positions|5 days|{\"compress_after\": \"48:00:00\"}\n"
-        ),
-        "{changed}"
-    );
-    options.compress_after = None;
-    open(&options).await;
-    assert!(!jobs().contains("policy_compression"), "{}", jobs());
-}
-
-/// PostgreSQL logs the parameters of TimescaleDB as unknown, which shows that the sink sets them.
-#[tokio::test]
-async fn compression_is_enabled_once_without_the_deprecated_view_of_its_settings() {
-    if has_timescaledb() {
-        return;
-    }
-    let postgres = with_policies();
-    let attempts = || {
-        postgres
-            .log()
-            .matches("unrecognized parameter namespace")
-            .count()
-    };
-    sink(&postgres).open(&[]).await.unwrap();
-    assert_eq!(attempts(), 0, "existing settings stay");
-    postgres.query("update timescaledb_information.hypertables set compression_enabled = false");
-    sink(&postgres).open(&[]).await.unwrap();
-    assert_eq!(attempts(), 1, "{}", postgres.log());
-    assert!(
-        !postgres.log().contains("compression_settings"),
-        "{}",
-        postgres.log()
-    );
+    // The extension refuses to convert tables with rows.
+    postgres.query("create extension timescaledb");
+    sink.open(&[]).await.unwrap();
+    write(&mut sink, 9, 18).await.unwrap();
+    assert_eq!(places(&postgres), expected("s", 18));
+    let notice = sink.notice().unwrap();
+    assert!(notice.contains("could not create hypertables"), "{notice}");
 }

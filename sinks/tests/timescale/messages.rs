@@ -84,7 +84,7 @@ async fn json_with_a_number_that_the_database_refuses_is_stored_as_text() {
 
 #[tokio::test]
 async fn messages_and_events_are_written_once_with_one_cursor_and_can_be_joined() {
-    let postgres = Postgres::start();
+    let postgres = Postgres::with_extensions();
     let mut first = sink(&postgres);
     first.open(&[]).await.unwrap();
     // Without a message, there is no table for messages.

@@ -170,7 +170,8 @@ fn assert_kafka_has(kafka: &Kafka, postgres: &Postgres, right: &[String], end_ms
 #[tokio::test(flavor = "multi_thread")]
 async fn all_consumers_end_with_the_results_of_the_right_order_while_leaders_are_killed() {
     let kills = std::env::var("MERIDIAN_FAULTS").map_or(2, |kills| kills.parse().unwrap());
-    let (kafka, postgres) = tokio::task::block_in_place(|| (Kafka::start(), Postgres::start()));
+    let (kafka, postgres) =
+        tokio::task::block_in_place(|| (Kafka::start(), Postgres::with_extensions()));
     let end_ms = (now_ms() / HOUR_MS - 2) * HOUR_MS;
     let phones = phones(end_ms);
     let devices: Vec<&String> = phones.keys().collect();
