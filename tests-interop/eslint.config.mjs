@@ -11,7 +11,7 @@ export default [
   js.configs.recommended,
   ...typescript.configs.strict.map((config) => ({ ...config, files: ['**/*.ts'] })),
   {
-    files: ['**/client.js', '**/provider.js'],
+    files: ['**/*client.js', '**/provider.js'],
     languageOptions: { sourceType: 'commonjs', globals: globals.node },
   },
 ];

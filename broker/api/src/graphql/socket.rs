@@ -7,6 +7,7 @@
 use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_graphql::http::{WebSocket, WebSocketProtocols, WsMessage};
@@ -49,6 +50,9 @@ const INIT_TIMEOUT: Duration = Duration::from_secs(20);
 const SUBSCRIPTIONS_MAX: usize = 1024;
 /// Longest reason in a close frame, bytes (RFC 6455 §5.5).
 const REASON_MAX: usize = 123;
+/// Close code of the subprotocol for a refused caller, after which clients may try again with a new
+/// token. async-graphql would send 1002, after which they give up.
+const FORBIDDEN: u16 = 4403;
 
 static SOCKETS: Semaphore = Semaphore::const_new(SOCKETS_MAX);
 static UNKNOWN: Semaphore = Semaphore::const_new(UNKNOWN_MAX);
@@ -247,6 +251,13 @@ where
         });
     let answers =
         WebSocket::from_message_stream(SCHEMA.clone(), requests, WebSocketProtocols::GraphQLWS);
+    let is_refused = Arc::new(AtomicBool::new(false));
+    let refusal = Arc::clone(&is_refused);
+    let begin = move |payload: Value| async move {
+        let data = begin(payload).await;
+        refusal.store(data.is_err(), Ordering::Relaxed);
+        data
+    };
     let mut answers = pin!(answers.on_connection_init(begin));
     loop {
         let message = tokio::select! {
@@ -255,6 +266,7 @@ where
             answer = answers.next() => match answer {
                 Some(WsMessage::Text(text)) => Message::text(text),
                 Some(WsMessage::Close(code, reason)) => {
+                    let code = if is_refused.load(Ordering::Relaxed) { FORBIDDEN } else { code };
                     let reason = &reason[..reason.floor_char_boundary(REASON_MAX)];
                     Message::Close(Some(CloseFrame {
                         code: code.into(),
