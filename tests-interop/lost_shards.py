@@ -1,15 +1,16 @@
-"""Shards that go back in time: former voters return, a backup is the source, sessions go on.
+"""Shards that go back in time, and full nodes that lack room for the history.
 
 These take minutes, so `make nightly` runs them.
 """
 
+import json
 import queue
 from contextlib import contextmanager
 
 import paho.mqtt.client as mqtt
-
 from fleet_api import call, done, drive, get, until
 from light_fleet import light_cluster
+from test_history_room import fill, problems
 from test_shard_recovery import is_settled, latitudes, meridian, place, shard
 
 
@@ -107,3 +108,49 @@ def test_a_shard_without_a_replica_continues_from_the_backup_and_the_copy_of_the
         drive(first, "bus", 60.01, 0, "b")
         assert latitudes(nodes[3], "bus") == [60.0, 60.01]
         until(lambda: get(first, "backup")["last_scheduled"] != backup)
+
+
+def test_a_full_node_without_a_vote_continues_a_shard_and_its_sink_goes_on(tmp_path):
+    sink = '[sinks.audit]\ntype = "file"\npath = "events.ndjson"\n'
+    with light_cluster(tmp_path, ["all"] * 5, ["b"], more=sink) as nodes:
+        first = nodes[0]
+        place(first, "default-0", {1, 3, 4})
+        until(lambda: is_settled(first))
+        drive(first, "bus", 60.0, 60, "b")
+        for number in 2, 3, 5:
+            nodes[number - 1].kill()
+        assert "from the replica" in recover(first, "b")
+        drive(first, "bus", 60.01, 0, "b")
+        for node in first, nodes[3]:
+            file = node.folder / "events.ndjson"
+            until(lambda file=file: '"lat":60.01' in file.read_text())
+            events = [json.loads(line) for line in file.read_text().splitlines()]
+            assert [event["lat"] for event in events if "lat" in event] == [60.0, 60.01]
+        for number in 2, 5:
+            code, text = meridian(first, "cluster", "evict", number, "--wait", "0")
+            assert code == 0, text
+        nodes[2].launch()
+        until(lambda: len(get(first, "nodes")["data"]) == 3 and is_settled(first))
+        until(lambda: meridian(first, "shard", "verify")[0] == 0)
+
+
+def test_days_are_deleted_only_when_each_full_node_lacks_room(tmp_path):
+    def shrink(node):
+        node.stop()
+        with (node.folder / "meridian.toml").open("a") as file:
+            file.write('[history]\nmax_bytes = "1MB"\n')
+        node.start()
+
+    def dropped():
+        return sum(node.metric("meridian_history_days_dropped_total") for node in nodes)
+
+    with light_cluster(tmp_path, ["all"] * 3, ["b"], more='[geo]\nmax_late = "off"\n') as nodes:
+        shrink(nodes[0])
+        shrink(nodes[1])
+        until(lambda: call(nodes[0], "POST", "shards/b/transfer/1")[0] == 202)
+        until(lambda: shard(nodes[0], "b")["leader"] == 1)
+        fill(nodes[0])
+        until(lambda: problems(nodes[2]).count("more than history.max_bytes") == 2)
+        assert not dropped()
+        shrink(nodes[2])
+        until(lambda: dropped() and "history.max_bytes" not in problems(nodes[2]))

@@ -17,6 +17,17 @@ def problems(node):
     return " ".join(problem["text"] for problem in get(node, "problems")["data"])
 
 
+def fill(node):
+    """Sends more than 1 MB of history for past days."""
+    begin = int(time.time()) - 4 * DAY_S
+    for part in range(16):
+        fixes = [{"ts": (begin + 3000 * at) * 1000, "lat": 60 + at / 100, "lon": 25,
+                  "attrs": {f"a{key}": f"{part}-{at}-{key}-" * 14 for key in range(10)}}
+                 for at in range(80)]
+        done(node, "POST", "publish", {"topic": f"gps/b/bus-{part}/position", "qos": 1,
+                                        "payload": json.dumps(fixes)})
+
+
 def test_a_small_leader_gives_its_replica_up_and_another_small_node_refuses_it(tmp_path):
     # The placement rule prefers the nodes 2 and 3 for this shard.
     nodes = configure_cluster(tmp_path, ["all", "share", "share"], ["b"], 1,
@@ -31,13 +42,7 @@ def test_a_small_leader_gives_its_replica_up_and_another_small_node_refuses_it(t
         for node in nodes:
             node.wait_until_ready()
         until(lambda: shard(large)["settled"] and shard(large)["leader"] != 1)
-        begin = int(time.time()) - 4 * DAY_S
-        for part in range(16):
-            fixes = [{"ts": (begin + 3000 * at) * 1000, "lat": 60 + at / 100, "lon": 25,
-                      "attrs": {f"a{key}": f"{part}-{at}-{key}-" * 14 for key in range(10)}}
-                     for at in range(80)]
-            done(large, "POST", "publish", {"topic": f"gps/b/bus-{part}/position", "qos": 1,
-                                            "payload": json.dumps(fixes)})
+        fill(large)
 
         def dropped():
             return sum(node.metric("meridian_history_days_dropped_total") for node in nodes)
@@ -48,7 +53,7 @@ def test_a_small_leader_gives_its_replica_up_and_another_small_node_refuses_it(t
             text = f"node {number}: it has no room for a replica of b"
             until(lambda text=text: text in problems(large))
         until(lambda: not shard(large)["learners"])
-        track = get(nodes[1], f"devices/bus-0/track?from={begin * 1000}&limit=1000")
+        track = get(nodes[1], "devices/bus-0/track?limit=1000")
         assert len(track["data"]) == 80
     finally:
         for node in nodes:

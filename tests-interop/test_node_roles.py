@@ -74,7 +74,7 @@ def test_the_replicas_follow_the_roles(tmp_path: Path) -> None:
         until(lambda: only_voters_store(founder, {"2", "3"}))
         assert get(founder, "positions/van?region=hel")["lat"] == 60.0
         screen = succeed(founder, "cluster", "status")
-        assert any("of node 1 differs" in line and line.endswith("node.copies")
+        assert any(line.startswith("note: ") and 'node.copies; write copies = "sessions"' in line
                    for line in screen.splitlines()), screen
 
         succeed(second, "cluster", "copies", "1", "all")

@@ -130,7 +130,7 @@ pub use role_change::{RoleRefusal, change_copies, check_role};
 pub use seeds::run as run_seeds;
 pub use session_search::{is_session_of, session_has_text, subscriptions_in_page};
 pub use settings::adopt_settings;
-pub use shard_recovery::{ReplicaSurvey, ShardRecovery, ShardRecoveryError};
+pub use shard_recovery::{ReplicaSurvey, ShardRecovery, ShardRecoveryError, recovery_folder};
 pub use sink_topics::adopt_sink_topics;
 pub use standby::{NotPromoted, Restart, promotion_marker, run as run_standby};
 pub use status::{ask_status, own_report, replica_report};

@@ -196,6 +196,7 @@ impl Member {
         // A simulation has no data directories to fill or to lose.
         if !self.is_alone() && self.groups.backend.storage().is_some() {
             let (regions, tasks) = (|| Arc::clone(&self.regions), &self.regions.tasks);
+            shard_recovery::remove_folder(&self.data_dir);
             tasks.spawn(shard_recovery::follow_records(regions()));
             tasks.spawn(room::run(regions()));
         }

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use meridian_backup::{ShardBackup, ShardRestoreError};
 use meridian_base::problems::Remedy;
 use meridian_base::runtime;
-use meridian_cluster::{ShardRecovery, ShardRecoveryError};
+use meridian_cluster::{ShardRecovery, ShardRecoveryError, recovery_folder};
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
@@ -30,8 +30,6 @@ pub const RECOVERY_RUNS: &str = "shard_recovery_runs";
 pub const RECOVERY_FAILED: &str = "shard_recovery_failed";
 /// The value of `source` for the newest backup.
 const BACKUP: &str = "backup";
-/// The folder in the data directory into which a shard is read from a backup.
-const SCRATCH_FOLDER: &str = "recovered-shard";
 /// Interval between two checks whether a failed recovery still matters.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -202,7 +200,7 @@ async fn run(node: &Node, shard: &str, backup: Option<ShardBackup>) -> Result<()
     let Some(backup) = backup else {
         return Ok(recovery(node, shard).run(None).await?);
     };
-    let folder = node.cluster.data_dir.join(SCRATCH_FOLDER);
+    let folder = recovery_folder(&node.cluster.data_dir);
     let read = runtime::blocking(move || {
         // For a moment, the shard is in this folder, in a snapshot, and in the store of the node.
         let restoration = Restoration::begin(&folder, 3 * backup.bytes)?;

@@ -10,6 +10,7 @@ mod own_replica;
 mod record;
 mod survey;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use error::ShardRecoveryError;
@@ -31,6 +32,23 @@ use crate::requests::RecoveryCall;
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a node may take to describe its replica.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The folder into which a node reads a shard from a backup.
+#[must_use]
+pub fn recovery_folder(data_dir: &Path) -> PathBuf {
+    data_dir.join("recovered-shard")
+}
+
+/// Deletes the data that an interrupted recovery has read from a backup.
+pub(crate) fn remove_folder(data_dir: &Path) {
+    let folder = recovery_folder(data_dir);
+    if let Err(error) = std::fs::remove_dir_all(&folder)
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        let folder = folder.display();
+        tracing::warn!(%folder, %error, "Could not delete the folder of an earlier recovery");
+    }
+}
 
 /// The recovery of one shard, on the node that an operator has called.
 pub struct ShardRecovery<'a> {

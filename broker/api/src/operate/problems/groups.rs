@@ -66,9 +66,8 @@ pub(super) fn no_majority(nodes: &[NodeAnswer], shards: &[ShardAnswer]) -> Optio
             )
     });
     let way_on = match names[..] {
-        [META_GROUP, ..] => "run `meridian cluster recover` on a node that stores all shards, or \
-                             else `meridian backup restore`"
-            .to_owned(),
+        // The other nodes may serve without this one, so the page has a check before the command.
+        [META_GROUP, ..] => "continue with a node that stores all shards, or a backup".to_owned(),
         [shard] => format!("run `meridian shard recover {shard}`"),
         _ => "run `meridian shard recover SHARD` for each of these shards".to_owned(),
     };
@@ -182,6 +181,10 @@ pub(super) fn of_shards(nodes: &[NodeAnswer], shards: &[ShardAnswer]) -> Vec<Clu
                 Code::TooFewNodes,
                 "add another node, or give the present ones more room",
             )
+        } else if staying().any(is_down) {
+            let next_step = "the other nodes are still catching up, or are down: start each node \
+                             that is down, or remove it if it is lost";
+            (Code::ReplicasCatchingUp, next_step)
         } else {
             let next_step = "the other nodes are still catching up";
             (Code::ReplicasCatchingUp, next_step)
