@@ -17,6 +17,8 @@ use crate::{keys, log};
 const FILLED_EVENTS_MAX: u64 = 2_000_000;
 /// Each recovery of a shard skips so many numbers of connections, and revisions of subscriptions.
 const SKIPPED_NUMBERS: u64 = 1_000_000_000_000;
+/// Far more than the epochs that a shard takes over from other shards.
+const EPOCHS_PER_GENERATION: u64 = 1 << 48;
 
 /// For each shard, the first offset of its events of which the sessions in `store` have nothing and
 /// which no subscription excludes.
@@ -76,7 +78,8 @@ pub fn continue_after_loss(
     fill_events(&mut meta, events_end, writes);
     // The state may be from before an earlier recovery.
     let first_number = generation * SKIPPED_NUMBERS;
-    meta.next_epoch = meta.next_epoch.max(first_number);
+    // Epochs may be far ahead already, because a shard continues above those of other shards.
+    meta.next_epoch = (meta.next_epoch + first_number).max(generation * EPOCHS_PER_GENERATION);
     // With a revision, the shard of a region would count as a home of sessions.
     if has_sessions {
         meta.subscriptions_revision = meta.subscriptions_revision.max(first_number);
@@ -125,6 +128,20 @@ fn read<M: Message + Default>(store: &dyn Reads) -> M {
 mod tests {
     use super::*;
     use crate::{FenceCatalog, MemoryStore, ShardState};
+
+    #[test]
+    fn a_recovered_shard_skips_epochs_however_high_they_are() {
+        for next_epoch in [0, 1 << 40, 1 << 50] {
+            let mut store = MemoryStore::default();
+            let record = log::ShardMeta {
+                next_epoch,
+                ..Default::default()
+            };
+            store.put(keys::META, &record.encode_to_vec());
+            continue_after_loss(&store.clone(), (1, 0), &[], true, &mut store);
+            assert!(stored_outline(&store).next_epoch >= next_epoch + SKIPPED_NUMBERS);
+        }
+    }
 
     #[test]
     fn a_recovered_shard_skips_the_lost_offsets_and_the_lost_commands_of_a_node() {
