@@ -27,6 +27,13 @@ export class Refused extends Error {
 /** The node did not answer. */
 export class Unreachable extends Error {}
 
+let origin = '';
+
+/** Chooses the node of the phone app. The page calls the node that has served it. */
+export function setNode(chosen: string): void {
+  origin = chosen;
+}
+
 type Listener = (isReached: boolean) => void;
 const listeners = new Set<Listener>();
 
@@ -83,7 +90,7 @@ async function send(url: string, options: Options): Promise<Response> {
   }
   let response: Response;
   try {
-    response = await fetch(url, init);
+    response = await fetch(origin + url, init);
   } catch (error) {
     // The page has given up the call itself: that says nothing about the node.
     if (signal?.aborted) throw error;

@@ -6,8 +6,6 @@ import { useEffect, useMemo, useRef, useState } from 'react';
 
 import { NearAddress } from '../addresses/NearAddress';
 import { useNearTown } from '../addresses/useNearTown';
-import { severityOf } from '../alerts/severity';
-import { withoutVisits } from '../alerts/visits';
 import { sentence } from '../alerts/words';
 import type { Alert, Fix, Trip } from '../api/types';
 import { useShared } from '../context';
@@ -25,14 +23,12 @@ import { DaySums } from './DaySums';
 import { Timeline } from './Timeline';
 import { Trips } from './Trips';
 import { hoursAround } from './chart';
-import { type Named, readAlerts, readPlace, readTrips, usePast } from './past';
+import { useDay } from './day';
 import { lastUpTo, spanOfTrip } from './replay';
-import { readTrail, trailPoints } from './trail';
+import { trailPoints } from './trail';
 import type { Status, Vehicle } from './vehicle';
 import { placeInWords } from './words';
 
-/** More than a day with a position in each second. */
-const POINTS_MAX = 100_000;
 /** Browsers limit how often a page may change its address. */
 const ADDRESS_DELAY_MS = 400;
 
@@ -43,6 +39,7 @@ export interface Moment {
 }
 
 export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment }) {
+  const { session } = useShared();
   const { t, zone } = useWords();
   const now = useNow();
   const [{ atMs, tripMs }, setMoment] = useMoment(vehicle.key, asked);
@@ -50,7 +47,7 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
   const [opened, setOpened] = useState(() => dateOf(tripMs ?? atMs, zone));
   const date = tripMs === null ? dateOf(atMs, zone) : opened;
   const day = useMemo(() => spanOf(date, date, zone), [date, zone]);
-  const { trips, trip, way, alerts, alertsSinceMs, error } = useDay(vehicle, day, tripMs);
+  const { trips, trip, way, alerts, alertsSinceMs, error } = useDay(session, vehicle, day, tripMs);
   // The timeline includes a typed time. It must not change while its own slider moves.
   const [typedMs, setTyped] = useState(atMs);
   const range = trip ? spanOfTrip(trip, now) : busyHours(day, trips?.data, alerts, typedMs);
@@ -130,41 +127,6 @@ function useMoment(key: string, asked: Moment) {
     return () => clearTimeout(timer);
   }, [key, atMs, tripMs]);
   return [moment, setMoment] as const;
-}
-
-/** The trips and alerts of a day, and the way of the day or of its chosen trip. */
-function useDay({ key }: Named, day: Span, tripMs: number | null) {
-  const { session } = useShared();
-  const trips = usePast(session, ['trips', key, day], (signal) => readTrips({ key }, day, signal));
-  const trip = trips.answer?.data.find(({ start }) => start.ts === tripMs);
-  const [sinceMs, untilMs] = trip ? [trip.start.ts, trip.end?.ts] : [day.sinceMs, day.untilMs];
-  const isTrip = trip !== undefined;
-  const read = async (signal: AbortSignal) => {
-    const [trail, before] = await Promise.all([
-      readTrail({ key }, { sinceMs, untilMs }, signal, POINTS_MAX),
-      readPlace({ key }, sinceMs, signal),
-    ]);
-    // The last position before a trip may be hours old, but the trip begins at its place.
-    return {
-      ...trail,
-      data: isTrip && before ? [{ ...before, ts: sinceMs }, ...trail.data] : trail.data,
-      before,
-    };
-  };
-  const hasPeriod = tripMs === null || trips.answer !== undefined;
-  const way = usePast(session, hasPeriod ? ['way', key, sinceMs, untilMs, isTrip] : null, read);
-  const events = usePast(session, ['alerts', key, day], (signal) =>
-    readAlerts({ key }, day, signal),
-  );
-  const fences = useValue(session.fences);
-  const alerts = useMemo(
-    () =>
-      withoutVisits(events.answer?.data ?? [], fences).filter((one) => severityOf(one) !== 'info'),
-    [events.answer, fences],
-  );
-  const error = trips.error ?? way.error ?? events.error;
-  const alertsSinceMs = events.answer?.completeSinceMs;
-  return { trips: trips.answer, trip, way: way.answer, alerts, alertsSinceMs, error };
 }
 
 /** Shows the way in place of the present vehicles, and keeps `fix` in view. `view` names the way. */

@@ -35,8 +35,8 @@ export function townsOf({ names, lon, lat, population }: Places): Town[] {
 let loading: Promise<Town[]> | null = null;
 
 /** Loads the towns once. After a failure there are none, and the next call tries again. */
-export function loadTowns(): Promise<Town[]> {
-  loading ??= fetch('/places.json')
+export function loadTowns(origin = ''): Promise<Town[]> {
+  loading ??= fetch(`${origin}/places.json`)
     .then(async (answer) => townsOf((await answer.json()) as Places))
     .catch((problem: unknown) => {
       console.warn('The names of towns cannot be loaded:', problem);

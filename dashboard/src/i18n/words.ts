@@ -22,10 +22,13 @@ export function wordsFor(chosen: {
   units: Units;
   zone?: string;
   clock?: Clock;
+  /** The locales of a phone. Without them, those of the browser count. */
+  locales?: readonly string[];
 }): Words {
   const { language, units } = chosen;
   // Unit tests run without a browser.
-  const locale = localeFor(language, typeof self === 'undefined' ? [] : navigator.languages);
+  const wanted = chosen.locales ?? (typeof self === 'undefined' ? [] : navigator.languages);
+  const locale = localeFor(language, wanted);
   const t = translator(language, locale);
   const format = formatter(locale, units, t, Date.now, chosen.zone || undefined, chosen.clock);
   return { t, format, language, locale, units, zone: chosen.zone || systemZone() };

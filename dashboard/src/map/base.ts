@@ -28,10 +28,10 @@ const collect = (geometries: Geometry[]): FeatureCollection => ({
   features: geometries.map((one) => ({ type: 'Feature', properties: {}, geometry: flatten(one) })),
 });
 
-export async function towns(): Promise<FeatureCollection> {
+export async function towns(origin?: string): Promise<FeatureCollection> {
   return {
     type: 'FeatureCollection',
-    features: (await loadTowns()).map(({ at, ...properties }) => ({
+    features: (await loadTowns(origin)).map(({ at, ...properties }) => ({
       type: 'Feature',
       properties,
       geometry: { type: 'Point', coordinates: at },

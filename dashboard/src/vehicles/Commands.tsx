@@ -3,19 +3,21 @@
 import { type FormEvent, useId, useState } from 'react';
 
 import { Refused, call, segment } from '../api/client';
-import { useRead } from '../api/queries';
-import type { Command, Page } from '../api/types';
+import type { Command } from '../api/types';
 import { useMay } from '../api/user';
 import { type Named, pathOf } from '../fleet/past';
 import { useWords } from '../settings';
 import { Icon, type IconName } from '../ui/Icon';
 import { ErrorText, NodeWords, messageOf } from '../ui/messages';
-
-const POLL_MS = 2000;
-const EXPIRIES_S = [60, 600, 3600, 86_400, 604_800];
-const USUAL_EXPIRY_S = 3600;
-const NAME_MAX = 64;
-const PAYLOAD_MAX = 1000;
+import {
+  EXPIRIES_S,
+  NAME_MAX,
+  PAYLOAD_MAX,
+  USUAL_EXPIRY_S,
+  commandInWords,
+  mayWithdraw,
+  usePolledList,
+} from './command';
 
 const MARKS: Record<Command['state'], IconName> = {
   queued: 'pause',
@@ -35,16 +37,6 @@ export function Commands({ vehicle }: { vehicle: Named }) {
       {isOpen && <OpenCommands vehicle={vehicle} />}
     </details>
   );
-}
-
-/** The first page of a list, which is read again and again. */
-export function usePolledList<T>(path: string) {
-  const { data, error, reload } = useRead({
-    queryKey: ['polled list', path],
-    queryFn: ({ signal }) => call<Page<T>>(path, { signal }),
-    refetchInterval: POLL_MS,
-  });
-  return { list: data?.data, error, reload };
 }
 
 function OpenCommands({ vehicle }: { vehicle: Named }) {
@@ -160,13 +152,9 @@ interface FateProps {
 function Fate({ command, onWithdraw }: FateProps) {
   const { t, format } = useWords();
   const [problem, setProblem] = useState<unknown>();
-  const { state, by, answer } = command;
-  const isWaiting = state === 'queued' && command.has_session && !command.job;
+  const { state, answer } = command;
   const isTooLate = problem instanceof Refused && problem.status === 409;
-  const time = format.time(
-    command.answered_ts ?? command.delivered_ts ?? command.withdrawn_ts ?? command.expires_ts,
-  );
-  const sent = { time: format.time(command.sent_ts), user: by ?? '' };
+  const { fate, origin } = commandInWords(command, t, format);
   return (
     <li>
       <Icon name={MARKS[state]} size={18} />
@@ -174,13 +162,10 @@ function Fate({ command, onWithdraw }: FateProps) {
         <p>
           <b>{command.name}</b> {command.payload}
         </p>
-        <p>
-          {t(`command.${state}`, { time })}
-          {state === 'queued' && !command.has_session && ` ${t('command.noSession')}`}
-        </p>
+        <p>{fate}</p>
         {answer && <pre>{answer}</pre>}
-        <p className="quiet">{t(by ? 'command.sentBy' : 'command.sent', sent)}</p>
-        {isWaiting && onWithdraw && (
+        <p className="quiet">{origin}</p>
+        {mayWithdraw(command) && onWithdraw && (
           <button type="button" onClick={() => void onWithdraw(command.id).catch(setProblem)}>
             {t('command.withdraw')} <span className="hidden">{command.name}</span>
           </button>

@@ -13,7 +13,7 @@ import { BackTitle } from '../ui/BackTitle';
 import { Icon, type IconName } from '../ui/Icon';
 import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
-import { usePolledList } from './Commands';
+import { usePolledList } from './command';
 import { JobForm } from './JobForm';
 
 const DEVICES_SHOWN = 200;

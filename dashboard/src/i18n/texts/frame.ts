@@ -46,9 +46,11 @@ export const en = {
   'reach.nobody': 'No node answers. Meanwhile, you see the last known state.',
   'app.server': 'Server',
   'app.server.how': 'Write an address such as https://fleet.example.com.',
-  'app.install':
-    'Meridian opens in your browser. For notifications, add it to the home screen there, open it from that icon, and choose Alerts › Notify me.',
-  'app.noBrowser': 'The phone has no browser that opens this address.',
+  'app.server.silent':
+    '{server} does not answer as a Meridian server. Check the address and the network.',
+  'app.server.other': 'Use another server',
+  'app.map': 'Map',
+  'app.map.missing': 'A part of the map is missing: {reason}',
   'app.continue': 'Continue',
   'panel.enlarge': 'Enlarge the panel',
 };
@@ -100,9 +102,11 @@ export const de: typeof en = {
   'reach.nobody': 'Kein Knoten antwortet. Bis dahin sehen Sie den letzten bekannten Stand.',
   'app.server': 'Server',
   'app.server.how': 'Geben Sie eine Adresse wie https://fleet.example.com ein.',
-  'app.install':
-    'Meridian öffnet sich in Ihrem Browser. Für Benachrichtigungen legen Sie es dort auf den Startbildschirm, öffnen es über dieses Symbol und schalten sie unter „Alarme“ ein.',
-  'app.noBrowser': 'Das Telefon hat keinen Browser, der diese Adresse öffnet.',
+  'app.server.silent':
+    '{server} antwortet nicht als Meridian-Server. Prüfen Sie die Adresse und das Netz.',
+  'app.server.other': 'Anderen Server verwenden',
+  'app.map': 'Karte',
+  'app.map.missing': 'Ein Teil der Karte fehlt: {reason}',
   'app.continue': 'Weiter',
   'panel.enlarge': 'Bereich vergrößern',
 };
@@ -154,9 +158,11 @@ export const es: typeof en = {
   'reach.nobody': 'Ningún nodo responde. Mientras tanto se muestra el último estado conocido.',
   'app.server': 'Servidor',
   'app.server.how': 'Escribe una dirección como https://fleet.example.com.',
-  'app.install':
-    'Meridian se abre en tu navegador. Para recibir notificaciones, añádelo allí a la pantalla de inicio, ábrelo desde ese icono y actívalas en «Alertas».',
-  'app.noBrowser': 'El teléfono no tiene un navegador que abra esta dirección.',
+  'app.server.silent':
+    '{server} no responde como un servidor de Meridian. Comprueba la dirección y la red.',
+  'app.server.other': 'Usar otro servidor',
+  'app.map': 'Mapa',
+  'app.map.missing': 'Falta una parte del mapa: {reason}',
   'app.continue': 'Continuar',
   'panel.enlarge': 'Ampliar el panel',
 };
@@ -208,9 +214,11 @@ export const fr: typeof en = {
   'reach.nobody': 'Aucun nœud ne répond. En attendant, vous voyez le dernier état connu.',
   'app.server': 'Serveur',
   'app.server.how': 'Saisissez une adresse comme https://fleet.example.com.',
-  'app.install':
-    'Meridian s’ouvre dans votre navigateur. Pour les notifications, ajoutez-le à l’écran d’accueil, ouvrez-le depuis cette icône et activez-les dans «\u00a0Alertes\u00a0».',
-  'app.noBrowser': 'Le téléphone n’a pas de navigateur qui ouvre cette adresse.',
+  'app.server.silent':
+    '{server} ne répond pas comme un serveur Meridian. Vérifiez l’adresse et le réseau.',
+  'app.server.other': 'Utiliser un autre serveur',
+  'app.map': 'Carte',
+  'app.map.missing': 'Une partie de la carte manque\u00a0: {reason}',
   'app.continue': 'Continuer',
   'panel.enlarge': 'Agrandir le panneau',
 };
