@@ -3,8 +3,8 @@ import page from '../dashboard/eslint.config.mjs';
 export default [
   ...page,
   {
-    files: ['*.js'],
-    // Metro reads its configuration with `require`.
+    files: ['**/*.js', 'src/**/*.{ts,tsx}'],
+    // Metro reads its configuration and finds pictures with `require`.
     languageOptions: {
       globals: { require: 'readonly', module: 'writable', __dirname: 'readonly' },
     },

@@ -45,8 +45,10 @@ def install(project: Path) -> None:
             new.rename(installed)
         except OSError:
             shutil.rmtree(new)
-    modules.unlink(missing_ok=True)
-    modules.symlink_to(installed / "node_modules")
+    # A test that runs meanwhile may use the link.
+    if modules.resolve() != (installed / "node_modules").resolve():
+        modules.unlink(missing_ok=True)
+        modules.symlink_to(installed / "node_modules")
 
 
 def state_of(paths: list[str]) -> str:
