@@ -52,6 +52,8 @@ const VERSION_UNPLACED: u8 = 8;
 const VERSION_NOTES: u8 = 9;
 /// A device with a halt or a known motor. Both follow the notes, and precede the other versions.
 const VERSION_TRAVEL: u8 = 10;
+/// A device with a hold, which precedes all other versions.
+const VERSION_HOLD: u8 = 11;
 
 /// The reason why bytes are no valid device state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -97,6 +99,16 @@ pub(crate) struct TrackedDevice {
     pub(crate) pace: SilenceTimers,
     /// See [`GeoEngine::notes`](crate::GeoEngine::notes).
     pub(crate) notes: Vec<u8>,
+    pub(crate) hold: Option<Box<Hold>>,
+}
+
+/// A device may have positions that it has not sent yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hold {
+    /// The end of the wait for them, by the log's clock.
+    pub until_ms: i64,
+    /// The revision of the fences that the device was last compared with.
+    pub fences_revision: u64,
 }
 
 /// The times by which a device that is silent still changes.
@@ -140,6 +152,7 @@ impl TrackedDevice {
             told: Told::default(),
             pace: SilenceTimers::default(),
             notes: Vec::new(),
+            hold: None,
         }
     }
 
@@ -207,10 +220,7 @@ impl TrackedDevice {
         // Enough for most devices: the state is written with each fix.
         let mut writer =
             ByteWriter::with_capacity(384 + self.notes.len() + 4 * self.recent.ids.len());
-        if !self.notes.is_empty() {
-            writer.u8(VERSION_NOTES);
-            writer.bytes(&self.notes);
-        }
+        self.write_hold_and_notes(&mut writer);
         self.write_travel(&mut writer);
         if self.has_told() {
             writer.u8(VERSION_TOLD);
@@ -258,6 +268,18 @@ impl TrackedDevice {
         self.recent.ids.iter().for_each(|id| writer.u32(*id));
         self.presence.write(&mut writer);
         writer.finish()
+    }
+
+    fn write_hold_and_notes(&self, writer: &mut ByteWriter) {
+        if let Some(hold) = &self.hold {
+            writer.u8(VERSION_HOLD);
+            writer.i64(hold.until_ms);
+            writer.u64(hold.fences_revision);
+        }
+        if !self.notes.is_empty() {
+            writer.u8(VERSION_NOTES);
+            writer.bytes(&self.notes);
+        }
     }
 
     fn has_travel(&self) -> bool {
@@ -310,6 +332,21 @@ impl TrackedDevice {
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, StateError> {
+        let Some((&VERSION_HOLD, rest)) = bytes.split_first() else {
+            return Self::from_bytes_without_hold(bytes);
+        };
+        let mut reader = ByteReader::new(rest);
+        let hold = Hold {
+            until_ms: reader.time_ms().ok_or(StateError::Malformed)?,
+            fences_revision: reader.u64().ok_or(StateError::Malformed)?,
+        };
+        Ok(TrackedDevice {
+            hold: Some(Box::new(hold)),
+            ..Self::from_bytes_without_hold(reader.rest())?
+        })
+    }
+
+    fn from_bytes_without_hold(bytes: &[u8]) -> Result<Self, StateError> {
         let Some((&VERSION_NOTES, rest)) = bytes.split_first() else {
             return Self::from_bytes_without_notes(bytes);
         };
@@ -441,6 +478,7 @@ impl TrackedDevice {
             told: Told::default(),
             pace: SilenceTimers::default(),
             notes: Vec::new(),
+            hold: None,
         };
         for _ in 0..reader.u32()? {
             let fence: Arc<str> = reader.text()?.into();

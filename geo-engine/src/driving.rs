@@ -41,6 +41,17 @@ impl Driving {
         next != *self
     }
 
+    /// Whether a fix soon after `last` may raise an alert, at any place.
+    pub(crate) fn may_alert(&self, rules: &DrivingRules, last: &Fix) -> bool {
+        let is_nearly_low = |(low_pct, pct): (f64, f64)| pct < low_pct + CHARGED_MARGIN_PCT;
+        rules.speed_limit_mps.is_some()
+            || !self.is_battery_low
+                && rules
+                    .low_battery_pct
+                    .zip(last.battery_pct)
+                    .is_some_and(is_nearly_low)
+    }
+
     /// Applies the speed of an accepted fix: by the device, or else computed from the previous fix.
     pub(crate) fn judge_speed(
         &mut self,

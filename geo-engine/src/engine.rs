@@ -9,10 +9,12 @@ mod absence;
 mod admit;
 mod check;
 mod handover;
+mod hold;
 mod horizon;
 mod observe;
 mod past;
 mod proximity;
+mod quiet;
 mod remark;
 mod report;
 mod review;
@@ -20,7 +22,7 @@ mod silence;
 mod travel;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use absence::Absence;
@@ -29,10 +31,12 @@ pub use admit::Verdict;
 use ahash::HashMap;
 use handover::Released;
 pub use handover::{HandoverTarget, Residence};
+pub use hold::{HOLD_GRACE_MS, HOLD_S_MAX};
 use horizon::Horizon;
 pub use observe::Observation;
 pub use past::DeviceRecord;
 use proximity::Proximity;
+pub use quiet::{QUIET_M_MAX, QuietZone};
 pub use remark::Remark;
 pub use report::{Class, ForwardedPosition};
 pub use silence::Elapsed;
@@ -105,6 +109,8 @@ pub struct GeoEngine {
     /// Devices by the time of their last fix.
     silences: Silences,
     steps: Steps,
+    /// Devices by the end of their hold. It may list devices that have left.
+    holds: BTreeSet<(i64, Box<str>)>,
     /// Devices that have sent alarms and the like, but no position yet.
     unplaced: BTreeMap<Box<str>, TrackedDevice>,
     /// Devices that another shard has taken over or is about to take over.
@@ -135,6 +141,7 @@ impl GeoEngine {
             stop_rules: None,
             silences: Silences::default(),
             steps: Steps::default(),
+            holds: BTreeSet::new(),
             unplaced: BTreeMap::new(),
             released: BTreeMap::new(),
             runs: Runs::default(),

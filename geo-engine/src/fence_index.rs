@@ -9,6 +9,7 @@
 mod tests;
 mod trees;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use self::trees::FenceTrees;
@@ -120,6 +121,17 @@ impl FenceIndex {
         concerns: impl Fn(&Fence) -> bool,
     ) -> Containing<'_> {
         self.containing_among(self.parts_at(Some(region), at), at, concerns)
+    }
+
+    /// The fences that may be within `reach_m` of a device in `region`.
+    #[must_use]
+    pub fn near(&self, region: &str, at: Coordinate, reach_m: f64) -> Vec<Arc<Fence>> {
+        let boxes = bounds::around(at, at, reach_m + MARGIN_M);
+        let parts = boxes.flat_map(|bounds| self.parts.meeting(Some(region), bounds));
+        let near = BTreeSet::from_iter(parts.map(|(fence, _)| fence as usize));
+        near.into_iter()
+            .filter_map(|fence| self.fences.get(fence).cloned())
+            .collect()
     }
 
     /// Estimates the work for each fix of a device on a way, in the unit of [`EVENT_WORK`]. The

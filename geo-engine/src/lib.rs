@@ -71,13 +71,14 @@ pub use decode::{
     ALARM_BYTES_MAX, ATTRS_BYTES_MAX, DecodeError, FIXES_MAX, FieldMap, FixError, FixFault,
     MappedFix, check_fix, check_place, decode_json, decode_mapped, from_utf16, parse_json,
 };
-pub use device::{CALLS_FOR_HELP, StateError};
+pub use device::{CALLS_FOR_HELP, Hold, StateError};
 pub use device_key::{device_name, key_prefix, tenant_in_region};
 pub use distance::{EARTH_RADIUS_M, distance_m};
 pub use driving::DrivingRules;
 pub use engine::{
-    Absence, Class, DeviceRecord, DeviceView, Elapsed, ForwardedPosition, GeoEngine,
-    HandoverTarget, Observation, Remark, Residence, Travel, Verdict,
+    Absence, Class, DeviceRecord, DeviceView, Elapsed, ForwardedPosition, GeoEngine, HOLD_GRACE_MS,
+    HOLD_S_MAX, HandoverTarget, Observation, QUIET_M_MAX, QuietZone, Remark, Residence, Travel,
+    Verdict,
 };
 pub use fence::Fence;
 pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};

@@ -4,6 +4,7 @@
 //! because a history has nothing else to judge a track again.
 
 use crate::bytes::{ByteReader, ByteWriter};
+use crate::coordinate::Coordinate;
 use crate::distance::distance_m;
 use crate::fix::Fix;
 use crate::movement::{StopRules, TimedPoint};
@@ -74,6 +75,16 @@ impl Motor {
             };
         }
         *self == Motor::Towed
+    }
+
+    /// The distance from `at` within which no towing begins, in metres.
+    pub(crate) fn to_towing_m(self, at: Coordinate, anchor: TimedPoint, stops: StopRules) -> f64 {
+        let parked = match self {
+            Motor::Unknown | Motor::Running => return f64::INFINITY,
+            Motor::Off(parked) => parked,
+            Motor::Towed => anchor,
+        };
+        TOWED_RADII * stops.radius_m - distance_m(parked.at, at)
     }
 
     pub(crate) fn write(self, writer: &mut ByteWriter) {

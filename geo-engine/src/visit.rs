@@ -43,6 +43,23 @@ pub struct PendingFenceChange {
 }
 
 impl PendingFenceChange {
+    /// The change from one set of fences to another.
+    #[must_use]
+    pub fn between(before: &FenceIndex, after: &FenceIndex) -> Self {
+        let named = |fence: &Arc<Fence>| {
+            let name = FenceName {
+                id: Arc::clone(&fence.id),
+                name: fence.name().into(),
+                rev: fence.rev(),
+            };
+            (Arc::clone(&fence.id), name)
+        };
+        let gone = before.iter().filter(|fence| after.get(&fence.id).is_none());
+        PendingFenceChange {
+            gone: gone.map(named).collect(),
+        }
+    }
+
     /// The alert for a device that was inside a deleted fence.
     pub(crate) fn removed(&self, visit: &Visit, fix: &Fix, previous: Option<&Fix>) -> AlertFacts {
         let id = &visit.fence;

@@ -420,6 +420,7 @@ impl Cluster {
             sharding,
             inputs,
             device_regions: DeviceRegions::new(by_device, "default".to_owned()),
+            max_hold: None,
             settings: shards,
             limits: LimitsConfig {
                 receive_maximum: u16::MAX,

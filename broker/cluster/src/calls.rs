@@ -290,9 +290,15 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
     });
     let results = tracking.take_fixes(shard.index, items.collect()).await;
     let is_refused =
-        |result: &Result<(), CommandRefusal>| *result == Err(CommandRefusal::Unavailable);
-    let is_moved = |result: &Result<(), CommandRefusal>| *result == Err(CommandRefusal::Moved);
+        |result: &Result<_, CommandRefusal>| *result == Err(CommandRefusal::Unavailable);
+    let is_moved = |result: &Result<_, CommandRefusal>| *result == Err(CommandRefusal::Moved);
+    let quiet = (0..).zip(&results).filter_map(|(at, result)| {
+        let quiet = result.ok().filter(|quiet| quiet.time_s > 0)?;
+        let (radius_m, time_s) = (quiet.radius_m, quiet.time_s);
+        Some((at, v1::FixesQuiet { radius_m, time_s }))
+    });
     reply::Body::Fixes(v1::FixesReply {
+        quiet: quiet.collect(),
         accepted: results.iter().map(Result::is_ok).collect(),
         refused: results.iter().map(is_refused).collect(),
         moved: results.iter().map(is_moved).collect(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meridian_core::geo::{DeviceRegions, Encoding, InputPattern};
 use meridian_core::limits::{LimitsConfig, QUEUE_MESSAGES_MAX};
-use meridian_geo_engine::{FieldMap, StopRules};
+use meridian_geo_engine::{FieldMap, HOLD_S_MAX, StopRules};
 use meridian_mqtt::topic::TopicName;
 use meridian_settings::units::{DAY, DURATION, METRES, PERCENT, SECOND, SPEED};
 use meridian_settings::{Key, SettingsReader, keys, region_mistake};
@@ -42,6 +42,10 @@ keys! {
         /// A position that is at most this much older than the newest one of its device corrects
         /// alerts, trips and figures. An older one is only stored.
         max_late: Option<Duration> = Key::measured_or_off(&DURATION, SECOND..=30 * DAY).or("7d"),
+        /// A device that asks may keep its positions for so long while no alert is possible. The
+        /// map is behind by as much.
+        max_hold: Option<Duration> =
+            Key::measured_or_off(&DURATION, SECOND..=HOLD_S_MAX * SECOND).or("300s"),
         /// A device whose connection has ended is offline if it sends no fix within this time; off:
         /// connections are ignored. The default is enough to leave a tunnel or to connect to
         /// another node.

@@ -32,6 +32,7 @@ impl Config {
             limits: self.limits.clone(),
             inputs: self.geo.inputs.clone(),
             device_regions: self.geo.regions.clone(),
+            max_hold: self.geo.max_hold,
             settings: self.geo.settings(&self.limits, history),
             history_bytes_max: self.history.max_bytes,
             shared: self.subscriptions.shared.clone(),

@@ -18,6 +18,7 @@ use meridian_base::log_pace::LogPace;
 use meridian_base::memory::Memory;
 use meridian_base::runtime;
 use meridian_base::throttle::{SharedRates, try_take};
+use meridian_geo_engine::QuietZone;
 use meridian_mqtt::session::SessionLimits;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -317,11 +318,12 @@ impl Broker {
     /// # Errors
     /// [`CommandRefusal`].
     pub async fn publish(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
-        self.publish_again(message, false).await
+        self.publish_again(message, false).await.map(drop)
     }
 
     /// Does the same as [`Broker::publish`]. With `resend`, the message may have been published
-    /// before, so fixes that their device has sent already are duplicates.
+    /// before, so fixes that their device has sent already are duplicates. Returns the answer for
+    /// a device that asks to keep its positions.
     ///
     /// # Errors
     /// [`CommandRefusal`].
@@ -329,16 +331,16 @@ impl Broker {
         &self,
         message: RoutedMessage,
         resend: bool,
-    ) -> Result<(), CommandRefusal> {
+    ) -> Result<QuietZone, CommandRefusal> {
         let reports = match self.tracking.geo.is_feed(&message.topic) {
             true => self.reports(&message).await?,
             false => Vec::new(),
         };
-        self.publish_one(message, Novelty::New { resend }).await?;
+        let quiet = self.publish_one(message, Novelty::New { resend }).await?;
         for report in reports {
             self.publish_one(report, Novelty::New { resend }).await?;
         }
-        self.confirm_stored()
+        self.confirm_stored().map(|()| quiet)
     }
 
     /// Publishes a retained message that another broker repeats. Its positions are not judged.
@@ -380,7 +382,7 @@ impl Broker {
         &self,
         message: RoutedMessage,
         novelty: Novelty,
-    ) -> Result<(), CommandRefusal> {
+    ) -> Result<QuietZone, CommandRefusal> {
         let resend = novelty != Novelty::New { resend: false };
         let map = self.shards.map_without_hold(&message.topic).await;
         let facts = PublicationFacts {
@@ -413,15 +415,18 @@ impl Broker {
             Decision::Deliver => {
                 let shard = self.shards.map().of_topic(&message.topic);
                 self.deliver_without_log(&message, facts.is_for_sinks, Some(shard));
-                Ok(())
+                Ok(QuietZone::default())
             }
-            Decision::AlreadyKnown { .. } => Ok(()),
+            Decision::AlreadyKnown { .. } => Ok(QuietZone::default()),
             Decision::Log(shard) => {
                 let command = message.to_command(None);
                 match self.shards.get(shard).propose(command).await? {
                     // The region is just moving to a shard of its own.
-                    Reply::Moved(_) => self.publish_to_next(&message).await.map(drop),
-                    _ => Ok(()),
+                    Reply::Moved(_) => self
+                        .publish_to_next(&message)
+                        .await
+                        .map(|_| QuietZone::default()),
+                    _ => Ok(QuietZone::default()),
                 }
             }
             Decision::Judge {

@@ -56,6 +56,8 @@ pub struct NodeOptions {
     pub inputs: Vec<InputPattern>,
     /// Regions of devices whose topics name none.
     pub device_regions: DeviceRegions,
+    /// The longest time for which a device may keep its positions.
+    pub max_hold: Option<Duration>,
     /// Settings by which shards judge fixes.
     pub settings: log::Settings,
     /// The keys of `[limits]`.

@@ -6,6 +6,7 @@
 //! fix of a device is on its way through the log, the device's next fixes go into the log too.
 
 mod messages;
+mod watched;
 
 use std::collections::BTreeMap;
 
@@ -119,6 +120,18 @@ pub struct AdmittedFixes {
     pub seen: Vec<Fix>,
 }
 
+impl AdmittedFixes {
+    /// Asks for a hold of so many seconds after the fix with this time, the newest of the message.
+    /// The device measures from that fix, so it gets no hold if the fix was refused or corrected.
+    pub fn ask_for_hold(&mut self, hold: Option<(i64, u32)>) {
+        if let Some(((ts_ms, hold_s), command)) = hold.zip(self.commands.last_mut())
+            && command.fixes.last().is_some_and(|fix| fix.ts_ms == ts_ms)
+        {
+            command.hold_s = hold_s;
+        }
+    }
+}
+
 /// Proposals of a device's fixes that are not yet applied.
 #[derive(Debug, Default)]
 struct PendingProposals {
@@ -154,6 +167,8 @@ pub struct Admission {
     /// The same fixes one by one, if the shard has a history.
     held: HashMap<String, Vec<log::Fix>>,
     under_way: HashMap<String, PendingProposals>,
+    /// By device: the time until which it gets no hold.
+    watched: HashMap<String, i64>,
 }
 
 impl Admission {
@@ -268,6 +283,7 @@ impl Admission {
     fn may_judge(&self, state: &ShardState, device: &str, fixes: &[Fix]) -> bool {
         !self.under_way.contains_key(device)
             && !state.awaits_repair(device)
+            && state.holds_until_ms(device).is_none()
             && !fixes.iter().any(|fix| state.precedes_outlier(device, fix))
     }
 
@@ -364,6 +380,7 @@ impl Admission {
     pub fn forget_pending(&mut self) {
         self.pending.clear();
         self.held.clear();
+        self.watched.clear();
     }
 
     /// Whether a proposal of fixes of `device` is not yet applied.

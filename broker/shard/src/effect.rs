@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_geo_engine::{Coordinate, RejectReason};
+use meridian_geo_engine::{Coordinate, QuietZone, RejectReason};
 use meridian_proto::NodeId;
 
 use crate::epoch::{ConnectionEpoch, SessionEpoch};
@@ -164,6 +164,8 @@ pub struct Applied {
 pub enum Reply {
     /// Applied.
     Done,
+    /// Applied, and the device may keep its next positions.
+    Quiet(QuietZone),
     /// The publication's exactly-once id was known: it had been applied before, and was not applied
     /// again.
     Duplicate,

@@ -58,7 +58,25 @@ impl FenceUndo {
         }
     }
 
-    fn bytes(&self) -> usize {
+    /// The stored changes, oldest first.
+    pub(crate) fn read_all(store: &dyn Reads) -> Vec<Self> {
+        let mut changes: Vec<FenceUndo> = Vec::new();
+        store.scan(keys::FENCE_VERSION, &mut |key, value| {
+            let revision = <[u8; 8]>::try_from(&key[keys::FENCE_VERSION.len()..]);
+            match (revision, value.try_into(), changes.last_mut()) {
+                (Ok(revision), Ok(at_ms), _) => changes.push(FenceUndo {
+                    revision: u64::from_be_bytes(revision),
+                    at_ms: i64::from_be_bytes(at_ms),
+                    formers: Vec::new(),
+                }),
+                (.., Some(change)) => change.formers.extend(log::FormerFence::decode(value)),
+                (.., None) => {}
+            }
+        });
+        changes
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
         let formers = self.formers.iter().map(|former| former.encoded_len());
         CHANGE_BYTES + formers.sum::<usize>()
     }
@@ -120,19 +138,7 @@ pub struct FenceVersions {
 
 impl FenceVersions {
     pub(crate) fn restore(store: &dyn Reads) -> Self {
-        let mut changes: Vec<FenceUndo> = Vec::new();
-        store.scan(keys::FENCE_VERSION, &mut |key, value| {
-            let revision = <[u8; 8]>::try_from(&key[keys::FENCE_VERSION.len()..]);
-            match (revision, value.try_into(), changes.last_mut()) {
-                (Ok(revision), Ok(at_ms), _) => changes.push(FenceUndo {
-                    revision: u64::from_be_bytes(revision),
-                    at_ms: i64::from_be_bytes(at_ms),
-                    formers: Vec::new(),
-                }),
-                (.., Some(change)) => change.formers.extend(log::FormerFence::decode(value)),
-                (.., None) => {}
-            }
-        });
+        let changes = FenceUndo::read_all(store);
         FenceVersions {
             bytes: changes.iter().map(FenceUndo::bytes).sum(),
             changes: changes.into_iter().map(Arc::new).collect(),

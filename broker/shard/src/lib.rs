@@ -39,6 +39,7 @@ mod offset;
 mod old_facts;
 mod part;
 mod prepared_fences;
+mod recent_fences;
 mod regions;
 mod replaced;
 mod restored;

@@ -14,6 +14,7 @@ use crate::fences::FenceStore;
 use crate::keys;
 use crate::log::command::Body;
 use crate::log::{self};
+use crate::recent_fences::RecentFences;
 use crate::store::Writes;
 
 /// A command that changes the fences of a shard.
@@ -165,6 +166,25 @@ impl PreparedFences {
             let undo = Arc::new(FenceUndo { at_ms, ..undo });
             self.undos = (Some(Arc::clone(&undo)), versions.add(undo));
         }
+    }
+
+    /// Adds the change, by which a shard has got `after` at this time, to its recent ones.
+    pub(crate) fn add_to_recent(
+        &mut self,
+        recent: &mut RecentFences,
+        after: &FenceStore,
+        at_ms: i64,
+    ) {
+        let attached = self.attached.iter().flat_map(|_| after.records());
+        let put = self
+            .put
+            .upserts
+            .iter()
+            .chain(attached)
+            .map(|record| record.id.as_str());
+        let gone = self.gone.iter().map(|fence| fence.id.as_str());
+        let undo = FenceUndo::between((&self.before, after), put.chain(gone));
+        self.undos = recent.add(FenceUndo { at_ms, ..undo }, &self.before);
     }
 
     /// Writes the change if the state has made it.

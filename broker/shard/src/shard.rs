@@ -10,6 +10,7 @@ mod fixes;
 mod forget;
 mod history;
 mod history_work;
+mod holds;
 mod homes;
 mod messages;
 mod outline;
@@ -43,6 +44,7 @@ use crate::leader_terms::LeaderTerms;
 use crate::log::command::Body;
 use crate::log::{self};
 use crate::prepared_fences::{FenceCommand, PreparedFences};
+use crate::recent_fences::RecentFences;
 use crate::regions::RegionMetadata;
 use crate::retained::RetainedMessages;
 use crate::session::StoredSessions;
@@ -69,6 +71,7 @@ pub struct ShardState {
     applied_batches: AppliedBatches,
     fences: FenceStore,
     fence_journal: FenceJournal,
+    recent_fences: RecentFences,
     /// Set while devices are reviewed.
     fence_change: Option<log::FenceChange>,
     engine: GeoEngine,
@@ -138,6 +141,7 @@ impl ShardState {
             applied_batches: AppliedBatches::restore(meta.origins),
             fences,
             fence_journal,
+            recent_fences: RecentFences::restore(store),
             fence_change: meta.fence_change,
             engine,
             sessions: StoredSessions::restore(store, meta.subscriptions_revision),
@@ -309,6 +313,7 @@ impl ShardState {
     ) -> Reply {
         self.sessions.expire(self.now_ms, writes, effects);
         self.retained.expire(self.now_ms, writes);
+        self.expire_holds(writes, effects);
         self.append_absence_alerts(writes, effects);
         self.append_elapsed_alerts(writes, effects);
         self.events.purge_below(tick.purge_events_below, writes);

@@ -3,6 +3,7 @@
 mod any_order;
 mod archive;
 mod cases;
+mod holds;
 mod travel;
 mod versions;
 
@@ -100,6 +101,11 @@ impl Fleet {
 
     /// Replaces all fences, each an id and a Feature.
     fn put_fences(&mut self, fences: &[(String, String)]) {
+        self.change_fences(fences, None);
+    }
+
+    /// Puts fences, and deletes those with the `removed` ids, or else all others.
+    fn change_fences(&mut self, fences: &[(String, String)], removed: Option<Vec<String>>) {
         let record = |(id, feature_json): &(String, String)| log::FenceRecord {
             id: id.clone(),
             feature_json: feature_json.clone(),
@@ -110,7 +116,8 @@ impl Fleet {
             proposed_at_ms: self.now_ms,
             put_fences: Some(log::PutFences {
                 upserts: fences.iter().map(record).collect(),
-                replace_all: true,
+                replace_all: removed.is_none(),
+                removes: removed.unwrap_or_default(),
                 ..Default::default()
             }),
             ..Default::default()

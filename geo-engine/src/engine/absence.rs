@@ -251,6 +251,9 @@ impl GeoEngine {
         let Some(tracked) = tracked.filter(|known| !known.is_aside) else {
             return;
         };
+        if let Some(hold) = &tracked.device.hold {
+            self.holds.insert((hold.until_ms, device.into()));
+        }
         for lapse in Lapse::ALL {
             let at = lapse as usize;
             let Some(since_ms) = tracked.device.presence.since_ms(lapse) else {

@@ -21,6 +21,10 @@ impl GeoEngine {
                 "the position of {device} is older than its last fix"
             );
             runs.add(tracked.device.presence.carriers());
+            if let Some(hold) = tracked.device.hold.as_ref().filter(|_| !tracked.is_aside) {
+                let is_listed = self.holds.contains(&(hold.until_ms, device.clone()));
+                assert!(is_listed, "the hold of {device} is not listed");
+            }
             self.check_silences(device, tracked);
             self.check_step(device, tracked.noted_step_ms);
         }

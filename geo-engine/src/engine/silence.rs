@@ -280,6 +280,9 @@ impl GeoEngine {
     /// The next step of a device, and its time by the clock of the log.
     fn step_due(&self, name: &str) -> Option<(i64, SilenceStep)> {
         let tracked = self.devices.get(name).filter(|known| !known.is_aside)?;
+        if tracked.device.hold.is_some() {
+            return None;
+        }
         let step = self.next_step(name, tracked)?;
         let heard_ms = tracked.device.presence.last_received_ms().unwrap_or(0);
         let is_stored = heard_ms - tracked.device.last.ts_ms > STORED_AFTER_MS;

@@ -49,6 +49,7 @@ impl Session {
         self.version = connect.version;
         self.last_received = now;
         self.keep_alive_s = connect.keep_alive_s;
+        self.takes_properties = connect.properties.request_problem_information != Some(false);
         self.requested_expiry_s = match connect.version {
             Version::V5 => connect.properties.session_expiry_s.unwrap_or(0),
             Version::V311 => 0,

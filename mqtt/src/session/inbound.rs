@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 
 use super::topic_alias::FromClient;
-use crate::packet::{PacketId, Publish, QoS, Version};
+use crate::packet::{Ack, PacketId, Publish, QoS, Version};
 use crate::reason::ReasonCode;
+use crate::text::Text;
 
 /// Maximum number of open publications of a 3.1.1 client, which knows no receive maximum: the
 /// number of its identifiers.
@@ -34,7 +35,7 @@ impl InboundStage {
 }
 
 /// PUBACK or PUBREC that was not sent yet.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct PendingAck {
     id: PacketId,
     qos: QoS,
@@ -45,6 +46,8 @@ struct PendingAck {
     is_stray: bool,
     /// The publication was refused for now.
     is_refusal: bool,
+    /// A user property for the client.
+    property: Option<Box<(Text, Text)>>,
 }
 
 /// Result of a PUBLISH.
@@ -137,6 +140,7 @@ impl Inbound {
             reason: is_stray.then_some(ReasonCode::PacketIdentifierInUse), // [MQTT-2.2.1-3]
             is_stray,
             is_refusal: false,
+            property: None,
         });
         if is_stray {
             return Ok(PublishReceipt::Pending);
@@ -166,6 +170,14 @@ impl Inbound {
         }
     }
 
+    /// Sets the user property of an answer whose result is not known yet.
+    pub(super) fn annotate(&mut self, id: PacketId, property: (Text, Text)) {
+        let mut answers = self.answers.iter_mut();
+        if let Some(answer) = answers.find(|answer| answer.id == id && answer.reason.is_none()) {
+            answer.property = Some(Box::new(property));
+        }
+    }
+
     /// Records that a publication is refused for now.
     pub(super) fn unavailable(&mut self, id: PacketId) {
         let mut answers = self.answers.iter_mut();
@@ -182,16 +194,17 @@ impl Inbound {
     }
 
     /// Removes and returns the next answer, once its result is known.
-    pub(super) fn next_answer(&mut self) -> Option<(PacketId, QoS, ReasonCode)> {
+    pub(super) fn next_answer(&mut self) -> Option<(QoS, Ack)> {
         let PendingAck {
             id,
             qos,
             reason,
             is_stray,
             is_refusal,
+            ..
         } = *self.answers.front()?;
         let reason = reason?;
-        self.answers.pop_front();
+        let property = self.answers.pop_front()?.property;
         self.refusals -= usize::from(is_refusal);
         if self.answers.is_empty() {
             self.answers = VecDeque::new();
@@ -205,7 +218,9 @@ impl Inbound {
                 self.held += 1;
             }
         }
-        Some((id, qos, reason))
+        let mut ack = Ack::new(id, reason);
+        ack.user.extend(property.map(|property| *property));
+        Some((qos, ack))
     }
 
     /// Handles a PUBREL. An error closes the connection with its reason.

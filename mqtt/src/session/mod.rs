@@ -112,6 +112,8 @@ pub struct Session {
     last_received: Instant,
     session_expiry_s: u32,
     requested_expiry_s: u32,
+    /// Whether acknowledgements may have user properties [MQTT-3.1.2-29].
+    takes_properties: bool,
     inbound: Inbound,
     outbound: Outbound,
     /// SUBSCRIBE and UNSUBSCRIBE that have no answer yet.
@@ -134,6 +136,7 @@ impl Session {
             last_received: now,
             session_expiry_s: 0,
             requested_expiry_s: 0,
+            takes_properties: false,
             inbound: Inbound::new(Version::V5, NonZeroU16::MIN, 0),
             outbound: Outbound::new(Version::V5, &ConnectProperties::default(), &limits),
             requests: BTreeSet::new(),
@@ -328,6 +331,13 @@ impl Session {
         self.check();
     }
 
+    /// Sets the user property of the answer to a publication, before [`Session::published`].
+    pub fn annotate(&mut self, id: PacketId, property: (Text, Text)) {
+        if self.takes_properties {
+            self.inbound.annotate(id, property);
+        }
+    }
+
     /// Reports that a publication was certainly not accepted, and may be accepted later. A 3.1.1
     /// client is disconnected: an acknowledgement would promise delivery, and later publications
     /// would overtake this one [MQTT-3.3.5-2, v3.1.1].
@@ -352,12 +362,12 @@ impl Session {
 
     /// Sends the acknowledgements that wait for no earlier one.
     fn answer_publications(&mut self) {
-        while let Some((id, qos, reason)) = self.inbound.next_answer() {
+        while let Some((qos, ack)) = self.inbound.next_answer() {
             let kind = match qos {
                 QoS::ExactlyOnce => Packet::PubRec,
                 _ => Packet::PubAck,
             };
-            self.send_ack(kind, id, reason);
+            self.send(kind(ack));
         }
     }
 

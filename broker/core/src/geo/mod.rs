@@ -3,6 +3,7 @@
 mod compact;
 mod feed;
 mod history;
+mod hold;
 mod input;
 mod input_regions;
 mod payload;
@@ -11,6 +12,7 @@ mod regions;
 use bytes::Bytes;
 pub use feed::DeviceReport;
 pub use history::{ExplainedFix, FixArrivals, FixHistory, FixOutcome, Spot};
+pub use hold::{HOLD, QUIET, asked_hold_s, quiet_property};
 pub use input::{InputError, InputPattern};
 use meridian_geo_engine::{DecodeError, Fix, FixError};
 use meridian_mqtt::packet::{PublishProperties, QoS};

@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use meridian_base::runtime;
+use meridian_geo_engine::QuietZone;
 use meridian_mqtt::packet::{PacketId, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Delivery;
@@ -40,6 +41,8 @@ pub enum Mail {
     Deliver(Delivery, Option<Box<SharedDelivery>>),
     /// A publish of the client is committed: send PUBACK or PUBREC.
     Published(PacketId),
+    /// The device of a publish may keep its next positions. [`Mail::Published`] follows.
+    Quiet(PacketId, QuietZone),
     /// A publish of the client is certainly in no log. The client may send it again.
     Unavailable(PacketId),
     /// A publish of the client went to another shard than it was first sent to. Its PUBREL must go

@@ -29,7 +29,8 @@ impl KeptAnswers {
         };
         for (number, reply) in (applied.first..).zip(applied.replies) {
             let reply = Some(match reply {
-                Reply::Done => continue,
+                // Without its quiet, a device sends each position.
+                Reply::Done | Reply::Quiet(_) => continue,
                 Reply::Duplicate => command_answer::Reply::Duplicate(true),
                 Reply::Stale => command_answer::Reply::Stale(true),
                 Reply::Moved(command) => command_answer::Reply::Moved(*command),

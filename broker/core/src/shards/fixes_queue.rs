@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use meridian_geo_engine::QuietZone;
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::cluster::v1::FixesPart;
@@ -98,17 +99,17 @@ pub enum FixesWaiter {
         connection: ConnectionId,
         id: PacketId,
     },
-    Reply(oneshot::Sender<Result<(), CommandRefusal>>),
+    Reply(oneshot::Sender<Result<QuietZone, CommandRefusal>>),
     /// The sender of the next part of the message. Has the publisher, if that waits for an answer
     /// to the message.
     Part {
         publisher: Option<Publisher>,
-        done: oneshot::Sender<Result<(), CommandRefusal>>,
+        done: oneshot::Sender<Result<QuietZone, CommandRefusal>>,
     },
 }
 
 impl FixesPublish {
-    pub fn send_result(self, result: Result<(), CommandRefusal>) {
+    pub fn send_result(self, result: Result<QuietZone, CommandRefusal>) {
         match self.waiter {
             FixesWaiter::None => {}
             FixesWaiter::Reply(sender) | FixesWaiter::Part { done: sender, .. } => {
@@ -125,7 +126,12 @@ impl FixesPublish {
                 connection,
                 id,
             } => match result {
-                Ok(()) => session.notify(connection, Mail::Published(id)),
+                Ok(quiet) => {
+                    if quiet != QuietZone::default() {
+                        session.notify(connection, Mail::Quiet(id, quiet));
+                    }
+                    session.notify(connection, Mail::Published(id));
+                }
                 Err(refused) => {
                     // The publish is certainly in no log, unless it was sent before. The client may
                     // then be told.

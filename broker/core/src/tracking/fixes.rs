@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_base::runtime;
+use meridian_geo_engine::QuietZone;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
@@ -136,7 +137,7 @@ async fn attempt(
     shard: &Shard,
     batch: &mut Vec<Queued<Box<FixesPublish>>>,
     known: CommandRefusal,
-) -> Result<Vec<Result<(), CommandRefusal>>, CommandRefusal> {
+) -> Result<Vec<Result<QuietZone, CommandRefusal>>, CommandRefusal> {
     let leads = shard.leading.leads();
     if !leads && tracking.has_fixes_before(shard, batch) {
         return Err(CommandRefusal::Unavailable);
@@ -181,7 +182,7 @@ async fn ask(
     leader: NodeId,
     shard: &Shard,
     batch: &[Queued<Box<FixesPublish>>],
-) -> Result<(Vec<Result<(), CommandRefusal>>, u64), CommandRefusal> {
+) -> Result<(Vec<Result<QuietZone, CommandRefusal>>, u64), CommandRefusal> {
     let item = |publish: &Queued<Box<FixesPublish>>| {
         let item = &publish.item;
         v1::FixesItem {
@@ -211,7 +212,7 @@ async fn ask(
             let result = |(at, accepted): (usize, &bool)| {
                 let is_so = |list: &[bool]| list.get(at) == Some(&true);
                 match accepted {
-                    true => Ok(()),
+                    true => Ok(quiet_of(&fixes, at)),
                     false if is_so(&fixes.moved) => Err(CommandRefusal::Moved),
                     false if is_so(&fixes.refused) => Err(CommandRefusal::Unavailable),
                     false => Err(CommandRefusal::Unknown),
@@ -224,6 +225,12 @@ async fn ask(
         Ok(Some(reply::Body::Refusal(_))) => Err(CommandRefusal::Unavailable),
         _ => Err(CommandRefusal::Unknown),
     }
+}
+
+fn quiet_of(reply: &v1::FixesReply, at: usize) -> QuietZone {
+    let v1::FixesQuiet { radius_m, time_s } =
+        reply.quiet.get(&(at as u32)).copied().unwrap_or_default();
+    QuietZone { radius_m, time_s }
 }
 
 /// Gives all fixes of a device in one batch the number of moves of the first ones. The device may
@@ -259,12 +266,13 @@ pub(super) fn waiter(
 /// Waits until a publish is in the log and applied.
 pub(super) async fn outcome(
     answer: oneshot::Receiver<Result<Reply, CommandRefusal>>,
-) -> Result<(), CommandRefusal> {
+) -> Result<QuietZone, CommandRefusal> {
     match runtime::timeout(APPEND_TIMEOUT, answer).await {
         // The client is connected elsewhere.
         Ok(Ok(Ok(Reply::Stale))) => Err(CommandRefusal::Unknown),
         Ok(Ok(Ok(Reply::Moved(_)))) => Err(CommandRefusal::Moved),
-        Ok(Ok(reply)) => reply.map(|_| ()),
+        Ok(Ok(Ok(Reply::Quiet(quiet)))) => Ok(quiet),
+        Ok(Ok(reply)) => reply.map(|_| QuietZone::default()),
         Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
     }
 }
@@ -275,12 +283,12 @@ type Awaited = Option<oneshot::Receiver<Result<Reply, CommandRefusal>>>;
 /// Waits for the outcomes of the publishes in a batch.
 async fn outcomes(
     waiting: Vec<Result<Awaited, CommandRefusal>>,
-) -> Vec<Result<(), CommandRefusal>> {
+) -> Vec<Result<QuietZone, CommandRefusal>> {
     let mut results = Vec::with_capacity(waiting.len());
     for one in waiting {
         results.push(match one {
             Ok(Some(answer)) => outcome(answer).await,
-            Ok(None) => Ok(()),
+            Ok(None) => Ok(QuietZone::default()),
             Err(refused) => Err(refused),
         });
     }
@@ -295,7 +303,7 @@ impl Tracking {
         &self,
         index: ShardIndex,
         items: Vec<(FixesItem, Option<Publisher>)>,
-    ) -> Vec<Result<(), CommandRefusal>> {
+    ) -> Vec<Result<QuietZone, CommandRefusal>> {
         let shard = self.shards.get(index);
         let begun = runtime::now();
         let mut waiting = Vec::with_capacity(items.len());

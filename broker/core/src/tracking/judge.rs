@@ -13,10 +13,10 @@ use meridian_shard::{
 };
 
 use super::Tracking;
-use crate::geo::{FixOutcome, Spot, rejected};
+use crate::geo::{FixOutcome, Spot, asked_hold_s, rejected};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{ConnectionId, SessionHandle};
-use crate::shards::{FixesItem, Proposal, StateSource, Waiter};
+use crate::shards::{FixesItem, Proposal, Shard, StateSource, Waiter};
 use crate::spans;
 
 /// The leader's decision about a publish that may have fixes.
@@ -193,15 +193,9 @@ impl Tracking {
         let Some(PositionPayload { fixes, statuses }) = report else {
             return Judgement::of(AdmittedFixes::default(), must_log);
         };
+        let hold = self.asked_hold(shard, item, &key, &fixes);
         shard.leader.load.add_fixes(region, fixes.len());
-        let may_repeat = {
-            let admission = shard.admission.lock();
-            admission.may_repeat(&shard.state.lock(), &key, &fixes)
-        };
-        let known = match may_repeat {
-            true => ShardState::ids_in(&StateSource(&shard.reader), &key),
-            false => Vec::new(),
-        };
+        let known = known_ids(shard, &key, &fixes);
         let mut admission = shard.admission.lock();
         // The device's new connection must be logged: when that connection ends, the device is
         // offline. Messages without a readable fix cannot tell it, and need no entry.
@@ -221,13 +215,14 @@ impl Tracking {
             statuses,
             known,
             resend: item.resend,
-            must_log,
+            must_log: must_log || hold.is_some(),
             now_ms: message.received_ms,
             max_future_ms: settings.shards.max_future_ms,
         };
         let later_ms = item.part.as_ref().map_or(&[][..], |part| &part.later_ms);
         let mut admitted = admission.admit_slice(&mut shard.state.lock(), arrival, later_ms);
         drop(admission);
+        admitted.ask_for_hold(hold);
         for judged in &admitted.judged {
             self.note((&key, region), judged, message.received_ms);
         }
@@ -235,6 +230,20 @@ impl Tracking {
             admitted.seen.clear();
         }
         Judgement::of(admitted, must_log)
+    }
+
+    /// The time of the newest fix and the seconds of the hold, if the device asks and may get one.
+    fn asked_hold(
+        &self,
+        shard: &Shard,
+        item: &FixesItem,
+        key: &str,
+        fixes: &[Fix],
+    ) -> Option<(i64, u32)> {
+        let hold_s = asked_hold_s(&item.message)?.min(self.max_hold?.as_secs() as u32);
+        let admission = shard.admission.lock();
+        let may_hold = admission.may_hold(&shard.state.lock(), key, item.message.received_ms);
+        (may_hold && hold_s > 0 && item.has_message()).then_some((fixes.last()?.ts_ms, hold_s))
     }
 
     /// The content of a publish; `None` if the publish does not show that the device is active.
@@ -325,6 +334,18 @@ impl Tracking {
             let report = rejected(region, device, Some(ts_ms), &reason, detail.as_deref());
             report.inspect(|report| self.dispatch.everywhere(report, None));
         }
+    }
+}
+
+/// See [`NewFixes::known`].
+fn known_ids(shard: &Shard, key: &str, fixes: &[Fix]) -> Vec<u32> {
+    let may_repeat = {
+        let admission = shard.admission.lock();
+        admission.may_repeat(&shard.state.lock(), key, fixes)
+    };
+    match may_repeat {
+        true => ShardState::ids_in(&StateSource(&shard.reader), key),
+        false => Vec::new(),
     }
 }
 

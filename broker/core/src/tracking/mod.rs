@@ -35,6 +35,7 @@ mod traces;
 mod unlogged;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use crossing::{Crossed, Freshness, run as run_crossings};
 pub use fence_changes::FenceAttachments;
@@ -69,6 +70,8 @@ pub struct Tracking {
     pub dispatch: Arc<Dispatch>,
     /// Input topics.
     pub geo: GeoInputs,
+    /// The longest time for which a device may keep its positions.
+    pub max_hold: Option<Duration>,
     pub agreed: Arc<Agreed>,
     pub log_format: Arc<LogFormat>,
     /// This node's replica of the meta group.

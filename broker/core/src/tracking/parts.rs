@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use meridian_base::runtime;
-use meridian_geo_engine::{Fix, PART_FIXES_MAX};
+use meridian_geo_engine::{Fix, PART_FIXES_MAX, QuietZone};
 use meridian_proto::cluster::v1::FixesPart;
 use meridian_raft::long_work;
 use meridian_shard::{fix_to_log, log, status_to_log};
@@ -123,9 +123,10 @@ impl Tracking {
         fixes: &mut FixesPublish,
         parts: Vec<FixesPart>,
         share: &TenantShare,
-    ) -> Result<(), CommandRefusal> {
+    ) -> Result<QuietZone, CommandRefusal> {
         let topic = fixes.item.message.topic.clone();
         let (region, _) = self.geo.input(&topic).expect("only an input has parts");
+        let mut quiet = QuietZone::default();
         for part in parts {
             let fences = self.meta.lock().fences().clone();
             // Each fix may be compared with all fences.
@@ -135,10 +136,10 @@ impl Tracking {
             });
             for (slice, work) in slices::cut(part, &work, fixes.item.message.received_ms) {
                 let _room = share.work.acquire_many(work).await;
-                self.send_part(index, fixes, slice).await?;
+                quiet = self.send_part(index, fixes, slice).await?;
             }
         }
-        Ok(())
+        Ok(quiet)
     }
 
     /// Sends a part or a slice. Returns when it is applied.
@@ -147,13 +148,13 @@ impl Tracking {
         index: ShardIndex,
         fixes: &mut FixesPublish,
         part: FixesPart,
-    ) -> Result<(), CommandRefusal> {
+    ) -> Result<QuietZone, CommandRefusal> {
         let (publish, outcome) = fixes.with_part(part);
         self.send_after_region(index, Box::new(publish)).await;
-        outcome.await.unwrap_or(Err(CommandRefusal::Unknown))?;
+        let quiet = outcome.await.unwrap_or(Err(CommandRefusal::Unknown))?;
         // From now on, the client must not be told that nothing was done.
         fixes.item.resend = true;
-        Ok(())
+        Ok(quiet)
     }
 
     /// Sends fixes to shard `index`, or after their region if that has left the shard.
@@ -194,7 +195,10 @@ impl Tracking {
 impl FixesPublish {
     /// A publish with a part of the fixes, and the receiver of its outcome. Only the last part has
     /// the payload.
-    fn with_part(&self, part: FixesPart) -> (Self, oneshot::Receiver<Result<(), CommandRefusal>>) {
+    fn with_part(
+        &self,
+        part: FixesPart,
+    ) -> (Self, oneshot::Receiver<Result<QuietZone, CommandRefusal>>) {
         let (done, outcome) = oneshot::channel();
         let mut item = self.item.clone();
         if !part.last {

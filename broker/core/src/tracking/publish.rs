@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use meridian_base::runtime;
+use meridian_geo_engine::QuietZone;
 use tokio::sync::oneshot;
 
 use super::fixes::{outcome, waiter};
@@ -25,7 +26,7 @@ impl Tracking {
         index: ShardIndex,
         device: String,
         item: FixesItem,
-    ) -> Result<(), CommandRefusal> {
+    ) -> Result<QuietZone, CommandRefusal> {
         let shard = self.shards.get(index);
         let is_direct = shard.judges_here(&device)
             && !item.presumes_home
@@ -59,10 +60,10 @@ impl Tracking {
         &self,
         index: ShardIndex,
         item: FixesItem,
-    ) -> Result<(), CommandRefusal> {
+    ) -> Result<QuietZone, CommandRefusal> {
         let connection = item.connection.clone();
         let Some((command, device)) = self.judge(index, item, None) else {
-            return Ok(());
+            return Ok(QuietZone::default());
         };
         let shard = self.shards.get(index);
         let (done, answer) = oneshot::channel();

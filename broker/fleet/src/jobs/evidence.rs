@@ -100,9 +100,16 @@ impl Question for EvidenceQuestion {
 }
 
 fn entry_of(dispatch: &Dispatch, shard: &Shard, key: String) -> Option<Entry> {
-    // Read first, so that a fix that is applied meanwhile is not missed.
-    let is_under_way = shard.admission.lock().is_under_way(&key);
     let now_ms = dispatch.clocks.message_ms();
+    // Read first, so that a fix that is applied meanwhile is not missed.
+    let is_under_way = {
+        let mut admission = shard.admission.lock();
+        // A device that keeps its positions may have set off since the last one.
+        if admission.watch(&*shard.replica()?, &key, now_ms) {
+            return None;
+        }
+        admission.is_under_way(&key)
+    };
     let arrivals = dispatch.fix_history.arrivals(&key, now_ms)?;
     let arrived_ago_ms = now_ms - arrivals.received_ms;
     // Another leader may have got newer fixes between two terms of this one.

@@ -10,6 +10,7 @@ use meridian_base::runtime;
 use meridian_core::router::RoutedMessage;
 use meridian_core::session::{ConnectionId, Mail, SessionHandle};
 use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter};
+use meridian_geo_engine::QuietZone;
 use meridian_mqtt::packet::{PacketId, Publish};
 use meridian_mqtt::reason::ReasonCode;
 use tokio::sync::oneshot;
@@ -19,7 +20,7 @@ use super::publish::Publishing;
 use super::submission::{ShardSubmission, submit};
 
 /// The outcome of one device's positions.
-type FeedOutcome = oneshot::Receiver<Result<(), CommandRefusal>>;
+type FeedOutcome = oneshot::Receiver<Result<QuietZone, CommandRefusal>>;
 
 /// Publishes a message to a feed, and the positions in it. `may_repeat`: the message may be one
 /// that a bridge repeats. Such a message comes here also if its topic names its device.
@@ -114,7 +115,7 @@ async fn answer(
     outcomes: Vec<FeedOutcome>,
 ) {
     for outcome in outcomes {
-        if !matches!(outcome.await, Ok(Ok(()))) {
+        if !matches!(outcome.await, Ok(Ok(_))) {
             return session.refuse(connection, ReasonCode::ServerUnavailable);
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use meridian_base::runtime;
+use meridian_core::geo::quiet_property;
 use meridian_core::session::Mail;
 use meridian_mqtt::reason::ReasonCode;
 use tokio::sync::oneshot;
@@ -37,6 +38,7 @@ pub(super) fn take_mail(
                 scope.send_elsewhere();
             }
             Mail::Published(id) => parts.publications.committed(scope.session, id),
+            Mail::Quiet(id, quiet) => scope.session.annotate(id, quiet_property(quiet)),
             Mail::Unavailable(_) => scope.disconnect_for_resend(),
             Mail::Rerouted { id, shard } => parts.publications.unreleased.rerouted(id, shard),
             Mail::Released(id) => scope.session.released(id),

@@ -8,12 +8,14 @@ use meridian_core::broker::{Broker, count_refused};
 use meridian_core::decision::{
     Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
 };
+use meridian_core::geo::{asked_hold_s, quiet_property};
 use meridian_core::router::{Owner, RoutedMessage, ShardIndex, ShardMap};
 use meridian_core::shards::{
     CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Shard, Waiter,
 };
 use meridian_core::spans;
 use meridian_core::tracking::{RetainedTopics, may_need_parts};
+use meridian_geo_engine::QuietZone;
 use meridian_mqtt::packet::{PacketId, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Matched, Session};
@@ -241,6 +243,15 @@ impl Publishing<'_> {
         let (id, resend) = (publish.packet_id, publish.dup);
         let once = once(link, id, publish.qos);
         let message = self.outgoing(topic, publish, is_for_sinks);
+        if let Some(id) = id
+            && asked_hold_s(&message).is_some()
+            && broker.tracking.reads(&message.topic)
+        {
+            // Without any answer, the device would take this for a broker that knows no holds.
+            self.scope
+                .session
+                .annotate(id, quiet_property(QuietZone::default()));
+        }
         let tracer = self.scope.tracer();
         tracer.trace("publish", || describe_publication(&message));
         spans::end(begun, spans::RECEIVE, &message);
@@ -450,6 +461,7 @@ impl Publishing<'_> {
             };
             let is_direct = shard.judges_here(&device.key)
                 && !may_need_parts(&item.message)
+                && asked_hold_s(&item.message).is_none()
                 && (self.scope.broker.is_alone || !shard.has_backlog());
             if device.crossing.is_some() || device.presumes_home || !is_direct {
                 let waiter = fixes_waiter(link, id);

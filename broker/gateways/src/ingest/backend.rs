@@ -19,7 +19,7 @@ use meridian_core::geo::{FixOutcome, rejected};
 use meridian_core::router::{Owner, RoutedMessage};
 use meridian_core::shards::CommandRefusal;
 use meridian_core::tenants::ClientTenant;
-use meridian_geo_engine::{DecodeError, Fix, FixError};
+use meridian_geo_engine::{DecodeError, Fix, FixError, QuietZone};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS, Version};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -289,7 +289,10 @@ impl IngestBackend {
 
     /// Publishes a message. Returns when it is replicated. These clients do not say whether they
     /// send a message again, so each may be a repetition.
-    pub(super) async fn publish(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
+    pub(super) async fn publish(
+        &self,
+        message: RoutedMessage,
+    ) -> Result<QuietZone, CommandRefusal> {
         self.broker.publish_again(message, true).await
     }
 }

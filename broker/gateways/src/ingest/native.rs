@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use meridian_core::geo::Encoding;
+use meridian_core::geo::{Encoding, HOLD, QUIET};
 use meridian_core::router::RoutedMessage;
 use meridian_geo_engine::{FixError, FixFault};
 use meridian_mqtt::text::Text;
@@ -31,20 +31,30 @@ pub(super) fn encoding_of_fixes(headers: &HeaderMap) -> Result<Option<Text>, Htt
 
 impl IngestPublisher {
     /// Publishes the fixes of a device. A message that says nothing readable is refused: its sender
-    /// can be told, unlike an MQTT client.
+    /// can be told, unlike an MQTT client. `hold` is the parameter of that name.
     pub(super) async fn publish_fixes(
         &self,
         login: &Login,
         device: &str,
         (topic, payload): (TopicName, Bytes),
         content_type: Option<Text>,
+        hold: Option<&str>,
     ) -> Result<Json<Value>, HttpProblem> {
         let sender = login.sender(&self.backend, device)?;
         sender.check(&topic)?;
-        let message = self.backend.message(&sender, topic, payload, content_type);
+        let mut message = self.backend.message(&sender, topic, payload, content_type);
+        if let Some(hold) = hold {
+            let value = Text::try_from(hold.to_owned())
+                .map_err(|error| HttpProblem::invalid(HOLD, error.to_string()))?;
+            let properties = message.properties.0.get_or_insert_default();
+            properties.user.push((Text::from_static(HOLD), value));
+        }
         let (count, unreadable) = self.read_fixes(&message)?;
-        self.publish(&sender, message).await?;
+        let quiet = self.publish(&sender, message).await?;
         let mut answer = json!({ "fixes": count });
+        if hold.is_some() {
+            answer[QUIET] = quiet.to_string().into();
+        }
         if !unreadable.is_empty() {
             answer["unreadable"] = unreadable.into();
         }

@@ -9,6 +9,7 @@ use meridian_core::geo::DeviceRegions;
 use meridian_core::router::RoutedMessage;
 use meridian_core::shards::CommandRefusal;
 use meridian_core::tenants::{ClientTenant, region_of_app};
+use meridian_geo_engine::QuietZone;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde_json::Value;
@@ -41,7 +42,7 @@ impl IngestPublisher {
         &self,
         sender: &DevicePublisher,
         message: RoutedMessage,
-    ) -> Result<(), HttpProblem> {
+    ) -> Result<QuietZone, HttpProblem> {
         sender.check(&message.topic)?;
         if let Some(of_client) = &sender.tenant {
             self.check_limits(of_client, &message.topic).await?;
@@ -58,7 +59,7 @@ impl IngestPublisher {
             self.backend.take_tenant_rate(of_client, &message);
         }
         let published = self.backend.publish(message).await;
-        if let (Some(of_client), Ok(())) = (&sender.tenant, &published) {
+        if let (Some(of_client), Ok(_)) = (&sender.tenant, &published) {
             of_client.meter.received(payload_bytes);
         }
         published.map_err(not_stored)
@@ -118,7 +119,7 @@ impl IngestPublisher {
         // The input may be one for protobuf.
         let json = Some(Text::from_static("application/json"));
         let message = self.backend.message(&sender, topic, payload, json);
-        self.publish(&sender, message).await
+        self.publish(&sender, message).await.map(drop)
     }
 
     /// Publishes the reports of an app, which are mostly about one device.

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router, middleware};
 use bytes::Bytes;
+use meridian_core::geo::HOLD;
 use serde_json::Value;
 
 use super::login::{IngestPeer, Login, LoginRequest};
@@ -141,8 +142,16 @@ async fn fixes(
         .check(&topic)?;
     let content_type = encoding_of_fixes(&request.parts.headers)?;
     let payload = request.body(&publisher).await?;
+    let hold = request.query.iter().find(|(name, _)| name == HOLD);
+    let hold = hold.map(|(_, value)| value.as_str());
     publisher
-        .publish_fixes(&request.login, &device, (topic, payload), content_type)
+        .publish_fixes(
+            &request.login,
+            &device,
+            (topic, payload),
+            content_type,
+            hold,
+        )
         .await
 }
 

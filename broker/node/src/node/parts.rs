@@ -186,6 +186,7 @@ fn tracking(
         shards: Arc::clone(&base.shards),
         dispatch: Arc::clone(&base.dispatch),
         geo: GeoInputs::new(options.inputs.clone(), options.device_regions.clone()),
+        max_hold: options.max_hold,
         agreed: Arc::new(Agreed::new(
             options.shared_settings(),
             Arc::clone(meta.accounts.users()),

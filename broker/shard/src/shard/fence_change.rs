@@ -50,7 +50,7 @@ impl ShardState {
     /// Whether a review would change the set of fences that a device is inside of.
     #[must_use]
     pub fn needs_review(&self, device: &str) -> bool {
-        self.engine.needs_review(device)
+        self.engine.hold(device).is_none() && self.engine.needs_review(device)
     }
 
     /// See [`meridian_geo_engine::GeoEngine::review_work`].
@@ -78,6 +78,9 @@ impl ShardState {
             return Reply::Done;
         }
         prepared.add_to(&mut self.fence_journal);
+        if self.engine.first_hold().is_some() {
+            prepared.add_to_recent(&mut self.recent_fences, &self.fences, self.now_ms);
+        }
         self.engine.set_fences(self.fences.index());
         if prepared.put.seed {
             let change = self.fence_change.get_or_insert_default();
@@ -89,6 +92,27 @@ impl ShardState {
         Reply::Done
     }
 
+    /// Reviews a device. No fix causes the alerts, so they get `ts_ms`, a time of the log.
+    pub(super) fn review_device(
+        &mut self,
+        key: &str,
+        ts_ms: i64,
+        writes: &mut dyn Writes,
+        effects: &mut Vec<Effect>,
+    ) {
+        let alerts = self.engine.review(key);
+        let Some(device) = self.engine.view(key) else {
+            return;
+        };
+        for facts in alerts {
+            let alert = v1::Alert {
+                ts_ms,
+                ..alert_of(key, &device.region, &device.last, self.now_ms, facts)
+            };
+            self.append_alert(key, alert, writes, effects);
+        }
+    }
+
     pub(super) fn review_devices(
         &mut self,
         review: &log::ReviewDevices,
@@ -96,20 +120,11 @@ impl ShardState {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         for key in &review.devices {
-            let alerts = self.engine.review(key);
-            let Some(device) = self.engine.view(key) else {
+            // A device with a hold is reviewed among its kept positions.
+            if self.engine.hold(key).is_none() {
+                self.review_device(key, self.now_ms, writes, effects);
                 self.save_device(key, writes);
-                continue;
-            };
-            for facts in alerts {
-                // No fix caused this alert, so its timestamp is the time of the log.
-                let alert = v1::Alert {
-                    ts_ms: self.now_ms,
-                    ..alert_of(key, &device.region, &device.last, self.now_ms, facts)
-                };
-                self.append_alert(key, alert, writes, effects);
             }
-            self.save_device(key, writes);
         }
         if review.done {
             self.fence_change = None;

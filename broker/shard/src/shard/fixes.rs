@@ -40,10 +40,7 @@ impl ShardState {
         if fixes.once.as_ref().is_some_and(|once| self.holds(once)) {
             return Reply::Duplicate;
         }
-        let topic = fixes.raw.as_ref().map(|raw| &raw.topic);
-        if self.regions.is_sealed(&fixes.region, &fixes.device)
-            || topic.is_some_and(|topic| self.regions.is_topic_sealed(topic))
-        {
+        if self.has_left(&fixes) {
             return moved(Body::Fixes(fixes));
         }
         let key = self.key_of(&fixes, writes);
@@ -53,15 +50,13 @@ impl ShardState {
         if let Some(once) = &fixes.once {
             self.exactly_once_ids.claim(once, writes);
         }
+        self.adopt_rules(&fixes);
         let raw = fixes.raw.as_ref();
+        let ends_message = raw.is_some();
         let received_ms = raw.map_or(self.now_ms, |raw| raw.received_ms);
         if let Some(raw) = fixes.raw {
             self.message(raw, writes, effects);
         }
-        let engine = &mut self.engine;
-        engine.compare_all_neighbours(fixes.compare_all_neighbours);
-        engine.keep_tenants_apart(self.settings.devices_by_tenant);
-        engine.report_every_exit(fixes.report_every_exit);
         let part = Some(fixes.part).filter(|part| *part != 0);
         // The device sends a large message again as a whole, though parts of it are here.
         let is_known = part.is_some_and(|part| self.has_part(&key, part, fixes.sliced));
@@ -98,8 +93,27 @@ impl ShardState {
             }
             self.mark_online(&key, writes, effects);
         }
+        if ends_message {
+            self.end_hold(&key, writes, effects);
+        }
+        let reply = self.begin_hold(&key, fixes.fixes.last(), fixes.hold_s);
         self.save_device(&key, writes);
-        Reply::Done
+        reply
+    }
+
+    /// Whether the device or the topic of a command belongs to another shard now.
+    fn has_left(&self, fixes: &log::Fixes) -> bool {
+        let topic = fixes.raw.as_ref().map(|raw| &raw.topic);
+        self.regions.is_sealed(&fixes.region, &fixes.device)
+            || topic.is_some_and(|topic| self.regions.is_topic_sealed(topic))
+    }
+
+    /// Gives the engine the rules of the release that has written a command.
+    fn adopt_rules(&mut self, fixes: &log::Fixes) {
+        let engine = &mut self.engine;
+        engine.compare_all_neighbours(fixes.compare_all_neighbours);
+        engine.keep_tenants_apart(self.settings.devices_by_tenant);
+        engine.report_every_exit(fixes.report_every_exit);
     }
 
     fn has_part(&self, key: &str, part: u64, is_slice: bool) -> bool {
@@ -135,7 +149,9 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
+        let mut missed = self.missed_changes(publish.key, fixes, writes, effects);
         for fix in fixes.iter().filter_map(fix_from_log) {
+            self.catch_up(publish.key, &mut missed, Some(&fix), writes, effects);
             if self.precedes_outlier(publish.key, &fix) {
                 self.with_track(publish.key, writes, |writer| writer.await_repair(fix.ts_ms));
             }
@@ -149,6 +165,7 @@ impl ShardState {
             );
             self.observed(publish, &fix, observation, writes, effects);
         }
+        self.return_to_present(missed);
     }
 
     fn observed(

@@ -142,17 +142,28 @@ impl ShardState {
                 return;
             };
             let device = elapsed.device.clone();
-            if !elapsed.alerts.is_empty() {
-                let times = [elapsed.last.ts_ms, self.now_ms];
-                self.with_track(&device, writes, |writer| {
-                    times
-                        .into_iter()
-                        .for_each(|ts_ms| track::include(&mut writer.track.assumed, ts_ms));
-                });
-            }
-            self.append_elapsed(elapsed, self.now_ms, writes, effects);
+            self.append_assumed(elapsed, self.now_ms, writes, effects);
             self.save_device(&device, writes);
         }
+    }
+
+    /// Appends alerts which assume that their device has no position up to `until_ms`.
+    pub(super) fn append_assumed(
+        &mut self,
+        elapsed: Elapsed,
+        until_ms: i64,
+        writes: &mut dyn Writes,
+        effects: &mut Vec<Effect>,
+    ) {
+        if !elapsed.alerts.is_empty() {
+            let times = [elapsed.last.ts_ms, until_ms];
+            self.with_track(&elapsed.device, writes, |writer| {
+                times
+                    .into_iter()
+                    .for_each(|ts_ms| track::include(&mut writer.track.assumed, ts_ms));
+            });
+        }
+        self.append_elapsed(elapsed, self.now_ms, writes, effects);
     }
 
     pub(super) fn append_elapsed(

@@ -146,7 +146,7 @@ impl ShardState {
             fix.clone(),
             region,
             PointRole::Outlier,
-            self.fences.revision,
+            self.judging_revision(device),
         );
         point.published = published;
         let notes_region = self.settings.infers_unseen;
@@ -201,7 +201,7 @@ impl ShardState {
         writes: &mut dyn Writes,
     ) {
         let state = self.engine.judged_state(device).unwrap_or_default();
-        let fences_revision = self.fences.revision;
+        let fences_revision = self.judging_revision(device);
         self.with_track(device, writes, |writer| {
             writer.add_checkpoint(&log::Checkpoint {
                 ts_ms,

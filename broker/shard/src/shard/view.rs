@@ -224,6 +224,8 @@ impl ShardState {
         let dues = [
             self.sessions.next_due_ms(),
             self.retained.next_due_ms(),
+            self.engine.first_hold().map(|(until_ms, _)| until_ms),
+            self.recent_fences.next_due_ms(),
             self.engine.next_absence_ms(until_ms),
             self.engine.next_elapsed_ms(until_ms),
         ];

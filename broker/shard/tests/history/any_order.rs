@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{Fleet, lenient};
 
 const TESTDATA: &str = "../../testdata/geo";
-const AUSTIN: [&str; 3] = ["austin_neighborhoods", "texas", "austin_custom"];
+pub(super) const AUSTIN: [&str; 3] = ["austin_neighborhoods", "texas", "austin_custom"];
 
 /// The ways in which the positions of one device arrive.
 #[derive(Debug, Clone, Copy)]
@@ -32,13 +32,13 @@ enum Arrival {
     Troubled,
 }
 
-fn is_long() -> bool {
+pub(super) fn is_long() -> bool {
     std::env::var_os("MERIDIAN_LONG").is_some()
 }
 
 /// The fixes of each device, in the order of the file. Of two places with one time, the first to
 /// arrive counts, so the second is left out.
-fn read_trace(name: &str) -> BTreeMap<String, Vec<Fix>> {
+pub(super) fn read_trace(name: &str) -> BTreeMap<String, Vec<Fix>> {
     let file = std::fs::File::open(format!("{TESTDATA}/traces/{name}.csv.gz")).unwrap();
     let mut text = String::new();
     flate2::read::GzDecoder::new(file)
@@ -85,7 +85,7 @@ fn read_trace(name: &str) -> BTreeMap<String, Vec<Fix>> {
     devices.into_iter().step_by(step).collect()
 }
 
-fn read_fences(files: &[&str]) -> Vec<(String, String)> {
+pub(super) fn read_fences(files: &[&str]) -> Vec<(String, String)> {
     let read = |file: &&str| {
         let text = std::fs::read_to_string(format!("{TESTDATA}/fences/{file}.geojson")).unwrap();
         let collection: Value = serde_json::from_str(&text).unwrap();
@@ -100,7 +100,7 @@ fn read_fences(files: &[&str]) -> Vec<(String, String)> {
     files.iter().flat_map(read).map(named).collect()
 }
 
-fn sorted(fixes: &[Fix]) -> Vec<Fix> {
+pub(super) fn sorted(fixes: &[Fix]) -> Vec<Fix> {
     let mut fixes = fixes.to_vec();
     fixes.sort_by_key(|fix| fix.ts_ms);
     fixes.dedup();
@@ -136,7 +136,7 @@ fn content(alert: &v1::Alert) -> String {
 }
 
 /// The alerts of a device, and its accepted points with the ways that make its trips.
-fn results(fleet: &Fleet, device: &str) -> Vec<String> {
+pub(super) fn results(fleet: &Fleet, device: &str) -> Vec<String> {
     let mut results: Vec<String> = fleet.alerts(device).iter().map(content).collect();
     let points = fleet
         .points(device)
@@ -159,7 +159,7 @@ fn count(sorted: &[String], one: &String) -> usize {
     sorted.partition_point(|other| other <= one) - sorted.partition_point(|other| other < one)
 }
 
-fn assert_same(right: &[String], found: &[String], what: &str) {
+pub(super) fn assert_same(right: &[String], found: &[String], what: &str) {
     let only = |these: &[String], others: &[String]| -> Vec<String> {
         let only = these
             .iter()

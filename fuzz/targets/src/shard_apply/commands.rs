@@ -539,6 +539,7 @@ impl Leader<'_> {
         }
         fixes.raw = maybe(input, |input| message(input, now_ms))?;
         fixes.once = name;
+        fixes.hold_s = few(input, 100)? as u32;
         fixes.carrier = maybe(input, carrier)?;
         self.in_flight.push(key.into_owned());
         Ok(Some(Body::Fixes(fixes)))

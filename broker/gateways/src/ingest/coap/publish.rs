@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use meridian_coap::{CoapRequest, Method, Response, Status};
+use meridian_core::geo::{HOLD, QUIET};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde_json::Value;
@@ -56,8 +57,16 @@ pub(super) async fn publish(
         Ok(_) if !takes_text => Response::new(Status::Changed),
         Ok(answer) => {
             let reasons = answer["unreadable"].as_array().into_iter().flatten();
-            let reasons: Vec<&str> = reasons.filter_map(Value::as_str).collect();
-            Response::new(Status::Changed).text(shortened(reasons.join("; ")))
+            let quiet = answer[QUIET]
+                .as_str()
+                .map(|quiet| format!("{QUIET}={quiet}"));
+            let parts = Vec::from_iter(
+                quiet
+                    .as_deref()
+                    .into_iter()
+                    .chain(reasons.filter_map(Value::as_str)),
+            );
+            Response::new(Status::Changed).text(shortened(parts.join("; ")))
         }
         Err(problem) => refuse(&problem),
     }
@@ -81,8 +90,12 @@ async fn published(
     let message = (topic, payload);
     let answer = match device {
         Some(device) => {
+            let hold = request
+                .query
+                .iter()
+                .find_map(|pair| pair.strip_prefix(HOLD)?.strip_prefix('='));
             publisher
-                .publish_fixes(&login, &device, message, kind)
+                .publish_fixes(&login, &device, message, kind, hold)
                 .await
         }
         None => publisher.publish_message(&login, message, kind).await,
