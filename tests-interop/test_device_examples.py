@@ -18,7 +18,7 @@ def programs(tmp_path_factory):
     """Returns the command of each example."""
     compiled = str(tmp_path_factory.mktemp("examples") / "device")
     subprocess.run(["cc", "-Wall", "-Wextra", "-Werror", "-o", compiled, str(EXAMPLES / "device.c"),
-                    "-lmosquitto"], check=True)
+                    "-lmosquitto", "-lm"], check=True)
     return {"c": [compiled], "python": [sys.executable, str(EXAMPLES / "device.py")],
             "shell": ["sh", str(EXAMPLES / "device.sh")]}
 
@@ -42,7 +42,7 @@ def wait_for_track(broker, *times):
 @pytest.mark.parametrize("language", ["c", "python", "shell"])
 def test_an_example_loses_no_position_when_the_broker_restarts(own_broker, programs, language):
     command = [*programs[language], "127.0.0.1", str(own_broker.tcp), "hel", "truck-7"]
-    device = subprocess.Popen(command, stdin=subprocess.PIPE, text=True)
+    device = subprocess.Popen(command, stdin=subprocess.PIPE, text=True, cwd=own_broker.folder)
     begin = int(time.time()) - 1000
 
     def send(number):
@@ -75,5 +75,5 @@ def test_an_example_uses_tls_and_a_user(own_broker, programs, language):
                own_broker.ca, "truck-7", "secret"]
     now = int(time.time())
     subprocess.run(command, input=f'{{"ts":{now},"lat":60.17,"lon":24.94}}\n', text=True,
-                   timeout=WAIT, check=True)
+                   timeout=WAIT, check=True, cwd=own_broker.folder)
     wait_for_track(own_broker, now)
