@@ -4,6 +4,8 @@
 //! on its own parallel. This takes O(log n) and a few steps, also for a coastline of 10,000
 //! vertices.
 
+use geo::Orientation;
+
 use crate::coordinate::Coordinate;
 use crate::distance::Surroundings;
 use crate::ring::{Edge, Ring};
@@ -79,13 +81,14 @@ impl Polygon {
                 return;
             }
             let side = edge.side(at);
-            if side == 0 {
+            if side == Orientation::Collinear {
                 // On the line of the edge and in its box, so on the edge.
                 on_edge = true;
             } else if straddles {
                 // The edge is east of the point if the point is to the left of an edge that goes
                 // north.
-                inside ^= (side > 0) == (edge.to.lat_e7() > edge.from.lat_e7());
+                inside ^= (side == Orientation::CounterClockwise)
+                    == (edge.to.lat_e7() > edge.from.lat_e7());
             }
         });
         inside || on_edge

@@ -1,5 +1,7 @@
 //! Closed rings, and whether the edges of an area cross.
 
+use geo::kernels::SimpleKernel;
+use geo::{Coord, Intersects as _, Kernel as _, Line, Orientation};
 use rstar::{AABB, RTree, RTreeObject};
 
 use crate::coordinate::Coordinate;
@@ -73,13 +75,18 @@ impl Ring {
 /// Whether closed positions enclose an area.
 pub(crate) fn has_area(positions: &[Coordinate]) -> bool {
     let edges = positions.windows(2);
-    let doubled_area: i128 = edges.map(|edge| cross(edge[0], edge[1])).sum();
+    let doubled_area: i128 = edges
+        .map(|edge| Line::new(exact(edge[0]), exact(edge[1])).determinant())
+        .sum();
     doubled_area != 0
 }
 
-fn cross(a: Coordinate, b: Coordinate) -> i128 {
-    i128::from(a.lon_e7()) * i128::from(b.lat_e7())
-        - i128::from(b.lon_e7()) * i128::from(a.lat_e7())
+/// With these integers, `geo` neither rounds nor overflows, so all replicas get the same results.
+fn exact(at: Coordinate) -> Coord<i128> {
+    Coord {
+        x: at.lon_e7().into(),
+        y: at.lat_e7().into(),
+    }
 }
 
 /// An edge of an area, straight in longitude and latitude.
@@ -108,26 +115,19 @@ impl Edge {
         self.from.lon_e7().max(self.to.lon_e7())
     }
 
-    /// The side of the edge on which `at` lies: positive for left, zero for on its line. Exact.
-    pub(crate) fn side(&self, at: Coordinate) -> i128 {
-        let delta = |to: i32, from: i32| i128::from(to) - i128::from(from);
-        delta(self.to.lon_e7(), self.from.lon_e7()) * delta(at.lat_e7(), self.from.lat_e7())
-            - delta(self.to.lat_e7(), self.from.lat_e7()) * delta(at.lon_e7(), self.from.lon_e7())
+    /// The side of the edge on which `at` lies. Counter-clockwise is left.
+    pub(crate) fn side(&self, at: Coordinate) -> Orientation {
+        SimpleKernel::orient2d(exact(self.from), exact(self.to), exact(at))
     }
 
     /// Whether two edges have a point in common.
     pub(crate) fn meets(&self, other: &Edge) -> bool {
-        let is_apart = |a: i128, b: i128| a.signum() * b.signum() > 0;
-        self.lat_min() <= other.lat_max()
-            && other.lat_min() <= self.lat_max()
-            && self.lon_min() <= other.lon_max()
-            && other.lon_min() <= self.lon_max()
-            && !is_apart(self.side(other.from), self.side(other.to))
-            && !is_apart(other.side(self.from), other.side(self.to))
+        let line = |edge: &Edge| Line::new(exact(edge.from), exact(edge.to));
+        line(self).intersects(&line(other))
     }
 
     fn crosses(&self, other: &Edge) -> bool {
-        let opposite = |a: i128, b: i128| (a > 0 && b < 0) || (a < 0 && b > 0);
+        let opposite = |a, b| a != b && ![a, b].contains(&Orientation::Collinear);
         opposite(self.side(other.from), self.side(other.to))
             && opposite(other.side(self.from), other.side(self.to))
     }
@@ -203,6 +203,28 @@ mod tests {
                 .map(|(lon, lat)| Coordinate::from_e7(*lat, *lon).expect("a place"))
                 .collect(),
         )
+    }
+
+    /// Replicas of both releases judge the same crossings.
+    #[test]
+    fn edges_meet_exactly_where_they_did_in_release_0_3() {
+        let lattice = (0..16).map(|at| (at / 4 - 2, at % 4 - 2));
+        let places = lattice.map(|(y, x)| Coordinate::from_e7(y * 450_000_000, x * 900_000_000));
+        let places = Vec::from_iter(places.map(Option::unwrap));
+        let edges_from = |&from| places.iter().map(move |&to| Edge { from, to });
+        let edges = Vec::from_iter(places.iter().flat_map(edges_from));
+        let reaches = |a: &Edge, b: &Edge| {
+            let (from, along) = (exact(a.from), exact(a.to) - exact(a.from));
+            let side = |at| along.x * (exact(at).y - from.y) - along.y * (exact(at).x - from.x);
+            a.lat_min() <= b.lat_max()
+                && a.lon_min() <= b.lon_max()
+                && side(b.from).signum() * side(b.to).signum() <= 0
+        };
+        for a in &edges {
+            for b in &edges {
+                assert_eq!(a.meets(b), reaches(a, b) && reaches(b, a), "{a:?} {b:?}");
+            }
+        }
     }
 
     #[test]
