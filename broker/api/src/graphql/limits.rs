@@ -55,11 +55,7 @@ impl Extension for QueryLimits {
             taken.map_err(|problem| refused(problem).into_server_error(Pos::default()))?;
         }
         check_text(&request.query)?;
-        check_size(
-            spread_fields(request.parsed_query()?)?,
-            "fields",
-            NAMED_FIELDS_MAX,
-        )?;
+        spread_fields(request.parsed_query()?)?;
         next.run(context, request).await
     }
 
@@ -132,7 +128,7 @@ fn spread_fields(document: &ExecutableDocument) -> ServerResult<usize> {
     let mut fields = 0_usize;
     for (_, operation) in document.operations.iter() {
         let selections = &operation.node.selection_set.node;
-        fields = fields.saturating_add(fields_of(selections, document, &mut counted, 0)?);
+        fields = add_fields(fields, fields_of(selections, document, &mut counted, 0)?)?;
     }
     // The validation also visits the fragments that no operation uses.
     let unused = document
@@ -141,9 +137,15 @@ fn spread_fields(document: &ExecutableDocument) -> ServerResult<usize> {
         .filter(|(name, _)| !counted.contains_key(name));
     for (_, fragment) in Vec::from_iter(unused) {
         let selections = &fragment.node.selection_set.node;
-        fields = fields.saturating_add(fields_of(selections, document, &mut counted, 0)?);
+        fields = add_fields(fields, fields_of(selections, document, &mut counted, 0)?)?;
     }
     Ok(fields)
+}
+
+/// Ends the count at the limit, because each further set would be searched for conflicts.
+fn add_fields(fields: usize, more: usize) -> ServerResult<usize> {
+    let sum = fields + more;
+    check_size(sum, "fields", NAMED_FIELDS_MAX).map(|()| sum)
 }
 
 /// `counted` has the number of fields of each fragment that was visited.
@@ -186,12 +188,9 @@ fn fields_of<'a>(
                 }
             }
         };
-        fields = fields.saturating_add(more);
+        fields = add_fields(fields, more)?;
     }
-    // A set with more fields is refused for their number.
-    if fields <= NAMED_FIELDS_MAX {
-        conflicts::check(selections, document)?;
-    }
+    conflicts::check(selections, document)?;
     Ok(fields)
 }
 
@@ -245,7 +244,7 @@ mod tests {
         let levels: String = (0..30).map(level).collect();
         let query = format!("{{ ...F0 }} {levels} fragment F30 on Query {{ __typename }}");
         let many = refusal(&query).await;
-        assert!(many.contains("1073741824 fields; the limit is"), "{many}");
+        assert!(many.contains("16384 fields; the limit is"), "{many}");
         let endless = refusal("{ ...F } fragment F on Query { ...F }").await;
         assert!(endless.contains("levels with its fragments"), "{endless}");
     }
