@@ -1,7 +1,7 @@
 //! Calls a node's HTTP API, and prints the answers.
 
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -235,7 +235,24 @@ impl ApiArgs {
         let response = agent.run(request).map_err(|error| {
             format!("{url}: {error}; is a node running there? (meridian serve, or --api URL)")
         })?;
+        warn_of_missing_shards(&response);
         Ok((url, response))
+    }
+}
+
+/// Warns of an incomplete answer. It does so once, however many pages a command reads.
+fn warn_of_missing_shards(response: &Response<Body>) {
+    static WARNING: Once = Once::new();
+    if response.status().is_success()
+        && let Some(names) = response.headers().get("meridian-missing-shards")
+    {
+        let names = printable(&String::from_utf8_lossy(names.as_bytes()));
+        WARNING.call_once(|| {
+            print_stderr!(
+                "meridian: the result lacks the data of shards that do not answer ({names}): try \
+                 again later"
+            );
+        });
     }
 }
 
