@@ -203,7 +203,13 @@ impl Database {
             let gap = [GAP, section].concat();
             let stored = self.db.get_cf(&state, [prefix, &gap].concat());
             let stored = stored.map_err(|error| self.unreadable(error))?;
-            if stored.is_none() || net.rows.contains_key(&gap[..]) {
+            // The installation of a snapshot ends gaps with ranges that cross sections.
+            let ends_gap =
+                |keys: &Range<&[u8]>| keys.start <= gap.as_slice() && gap.as_slice() < keys.end;
+            if stored.is_none()
+                || net.rows.contains_key(&gap[..])
+                || net.ranges.iter().any(ends_gap)
+            {
                 continue;
             }
             let own = user_key(section);

@@ -167,6 +167,17 @@ fn a_lagging_replica_lacks_only_the_changed_days_before_the_last_one() {
 }
 
 #[test]
+fn a_snapshot_that_contains_a_lacking_day_ends_its_gap() {
+    let mut log = full_days();
+    let mut new = Replica::new(&Log::new());
+    new.install(&Replica::new(&log));
+    log.push((3, Change::DeleteDay));
+    new.install(&Replica::new(&log));
+    assert_eq!(new.lacking(), [0, 1]);
+    new.check(&log);
+}
+
+#[test]
 fn an_older_source_brings_no_deleted_row_back_and_survives_a_snapshot_with_gaps() {
     let mut log = full_days();
     let (mut old, mut new) = (Replica::new(&log), Replica::new(&Log::new()));
