@@ -42,7 +42,7 @@ pub struct Entry {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub tenant: Option<String>,
-    /// The regions that the change can concern; absent for all regions of the tenant or the cluster.
+    /// The regions that the change can concern; absent for all those of its tenant or cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub regions: Option<Vec<String>>,
