@@ -36,7 +36,10 @@ impl RuleLoad {
         let CheckedRule::Topics(rule) = checked else {
             return None;
         };
-        let (mut starts, ids) = checked.starts();
+        let (mut starts, ids) = match checked.exact_ids() {
+            Some(ids) => (Vec::new(), ids),
+            None => checked.starts(),
+        };
         let is_by_id = starts.is_empty();
         starts.extend(ids);
         starts.sort_unstable();
@@ -122,6 +125,20 @@ mod tests {
             ..RuleText::default()
         };
         ClusterRule::new(&text).unwrap().load().unwrap()
+    }
+
+    #[test]
+    fn the_rules_of_different_clients_of_one_user_do_not_add_up() {
+        let rules = ["a", "b"].map(|client| {
+            let text = RuleText {
+                users: Some(vec!["fleet".to_owned()]),
+                clients: Some(vec![client.to_owned()]),
+                publish: vec!["a/%c".to_owned(); 400],
+                ..RuleText::default()
+            };
+            ClusterRule::new(&text).unwrap().load().unwrap()
+        });
+        assert!(check_client_limits([].iter(), rules.iter()).is_ok());
     }
 
     #[test]

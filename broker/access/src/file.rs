@@ -184,6 +184,15 @@ impl CheckedRule {
         }
     }
 
+    /// The client ids of a rule about topics, if it names each of them in full.
+    pub(super) fn exact_ids(&self) -> Option<Vec<String>> {
+        let CheckedRule::Topics(rule) = self else {
+            return None;
+        };
+        let exact = |id: &NamePattern| (!id.is_wild() && !id.has_user()).then(|| id.start());
+        rule.clients.as_ref()?.iter().map(exact).collect()
+    }
+
     /// Beginnings of user names, and of client ids. The rule concerns no client whose user and
     /// client id both begin otherwise.
     pub(super) fn starts(&self) -> (Vec<String>, Vec<String>) {
