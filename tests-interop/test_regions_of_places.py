@@ -59,7 +59,9 @@ def test_nobody_takes_a_device_by_publishing_for_it(company):
 
 
 def test_the_audit_log_has_only_entries_of_the_own_regions(company):
-    _, desk, prefix = company
+    admin, desk, prefix = company
+    root = "tenants/acme" if prefix else "internal/hel"
+    admin.done("POST", "publish", {"topic": f"{root}/admin"})
     desk.done("PUT", "fences/own", yard(regions=[f"{prefix}hel"]) | {"id": "own"})
     entries = desk.get("audit?limit=1000")["data"]
     objects = {entry["object"] for entry in entries}

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use meridian_auth::Scope;
-use meridian_base::audit::{AuditList, AuditLog, Entry, Outcome, PUBLISH};
+use meridian_base::audit::{AuditList, Entry, Outcome, PUBLISH};
+use meridian_cluster::Member;
 use meridian_node::node::Node;
 
 use crate::access::caller::Caller;
@@ -24,7 +25,7 @@ pub(crate) struct AuditedObject(pub(crate) String);
 /// A change whose result is not known yet. If the request is given up, its result stays unknown,
 /// and is recorded all the same.
 pub(crate) struct Recording {
-    log: Arc<AuditLog>,
+    node: Arc<Member>,
     entry: Option<Entry>,
 }
 
@@ -37,7 +38,7 @@ impl Recording {
         object: String,
     ) -> Self {
         Recording {
-            log: Arc::clone(&node.cluster.audit),
+            node: Arc::clone(&node.cluster),
             entry: Some(Entry {
                 user: caller.user.clone(),
                 tenant: caller
@@ -64,19 +65,25 @@ impl Recording {
         };
         if let Some(AuditedObject(object)) = object {
             // The object of these actions is a topic.
-            if [PUBLISH, "device.command"].contains(&&*entry.action) {
-                entry.regions = object
-                    .split('/')
-                    .nth(1)
-                    .map(|region| vec![region.to_owned()]);
+            if [PUBLISH, "device.command"].contains(&&*entry.action)
+                && let [root, region, ..] = Vec::from_iter(object.splitn(3, '/'))[..]
+                && self
+                    .node
+                    .regions
+                    .sharding
+                    .roots
+                    .iter()
+                    .any(|known| known == root)
+            {
+                entry.regions = Some(vec![region.to_owned()]);
             }
             entry.object = object;
         }
         match (entry.list(), entry.result) {
             (AuditList::Changes, Outcome::Done) => {
-                self.log.record_and_wait(entry, STORE_TIMEOUT).await
+                self.node.audit.record_and_wait(entry, STORE_TIMEOUT).await
             }
-            _ => self.log.record(entry),
+            _ => self.node.audit.record(entry),
         }
     }
 }
@@ -93,7 +100,7 @@ fn reach(scope: &Scope, action: &str) -> Option<Vec<String>> {
 impl Drop for Recording {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
-            self.log.record(entry);
+            self.node.audit.record(entry);
         }
     }
 }
