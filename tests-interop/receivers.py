@@ -215,7 +215,7 @@ def cluster(folder: pathlib.Path, count: int, config: str) -> Iterator[list[Brok
     between = [f"127.0.0.1:{free_port()}" for _ in nodes]
     try:
         for at, node in enumerate(nodes):
-            node.folder.mkdir()
+            node.folder.mkdir(exist_ok=True)
             member = f'[cluster]\nbind = "{between[at]}"\nseeds = {between}\n'
             (node.folder / "meridian.toml").write_text(f"""
 [node]

@@ -13,7 +13,7 @@ use super::PushOptions;
 use super::encryption::BrowserKeys;
 use super::endpoint::{Endpoint, PushEndpointError};
 use super::subscription::{
-    BrowserReport, PasswordMark, PushSubscription, SUBSCRIPTIONS_MAX, Units, save,
+    BrowserReport, PasswordMark, PushSubscription, SUBSCRIPTIONS_MAX, Units, file_node_of, save,
 };
 use crate::saved::fence_id;
 
@@ -128,6 +128,7 @@ pub async fn subscribe(
         units: wanted.units,
         is_listed: password.is_some(),
         password,
+        file_node: file_node_of(node, user),
         regions: scope.regions().clone(),
         user: user.map(str::to_owned),
         renewed_s: u64::try_from(wall_ms() / 1000).unwrap_or_default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_auth::{Authenticator, ClusterAccounts, RecordOwner, Scope, Tenant, VisibleRegions};
 use meridian_cluster::table::{LimitOf, RoomLimit, TableError, TableRecord};
 use meridian_node::node::Node;
+use meridian_proto::NodeId;
 use meridian_shard::facts;
 use ring::digest;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ pub(crate) struct PushSubscription {
     /// The password of such a user at that time. Release 0.3 has not stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) password: Option<PasswordMark>,
+    /// The node whose users file had that password. Other nodes may have another hash of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) file_node: Option<NodeId>,
     /// The regions that the user saw.
     pub(super) regions: VisibleRegions,
     /// When the dashboard subscribed last, epoch seconds.
@@ -181,7 +185,13 @@ impl PushSubscription {
     }
 
     /// Whether its user still exists, and has the password with which the browser subscribed.
+    /// For a user of a file, the upkeep on `file_node` decides that, and deletes the subscription.
     pub(super) fn is_of_present_account(&self, auth: &Authenticator) -> bool {
+        self.file_node.is_some() || self.has_present_password(auth)
+    }
+
+    /// The same, by the accounts and the users file of this node.
+    pub(super) fn has_present_password(&self, auth: &Authenticator) -> bool {
         let is_same = |present| self.password.is_none_or(|own| own == present);
         !self.is_listed || PasswordMark::of(auth, self.user.as_deref()).is_some_and(is_same)
     }
@@ -195,6 +205,11 @@ impl PushSubscription {
     fn number(&self) -> u64 {
         short_hash(&self.endpoint)
     }
+}
+
+/// This node, if its users file has `user`.
+pub(super) fn file_node_of(node: &Node, user: Option<&str>) -> Option<NodeId> {
+    node.broker.auth.is_in_file(user?).then_some(node.id)
 }
 
 /// The subscriptions of all users, for the senders of messages.
@@ -251,6 +266,7 @@ pub(super) mod tests {
             user: user.map(str::to_owned),
             is_listed: false,
             password: None,
+            file_node: None,
             regions: VisibleRegions::default(),
             renewed_s: 1000,
         }

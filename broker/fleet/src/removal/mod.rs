@@ -29,6 +29,7 @@ use crate::push::BrowserUpkeep;
 pub fn start(node: &Arc<Node>) {
     node.start_duty(accounts::RemovalCompletion::new(node));
     node.start_duty(BrowserUpkeep(Arc::clone(node)));
+    node.spawn(BrowserUpkeep::follow_own_file(Arc::clone(node)));
     node.start_duty(scrub::ScrubStart(Arc::clone(node)));
     node.spawn(scrub::follow(Arc::clone(node)));
 }
