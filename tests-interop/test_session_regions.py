@@ -95,7 +95,7 @@ def test_a_node_without_the_keys_finds_a_session(nodes: list[Broker], name: str,
 
 
 def test_a_tenant_with_one_region_has_its_sessions_there(nodes: list[Broker]) -> None:
-    done(nodes[0], "PUT", "tenants/acme", {"regions": ["north"]}, ADMIN)
+    done(nodes[0], "PUT", "tenants/acme", {"regions": ["acme:north"]}, ADMIN)
     put_user(nodes, "fleet@acme")
     assert begin(nodes[0], "bus-2", "fleet@acme") == ["acme:north"]
 

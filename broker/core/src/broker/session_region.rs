@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use meridian_auth::Tenant;
+
 use super::Broker;
 use crate::agreed::LogVersion;
 use crate::shards::{CommandRefusal, SessionPlace};
@@ -43,11 +45,21 @@ impl Broker {
             return of_user.or_else(|| listed(client_id).map(str::to_owned));
         };
         let of_user = grant.and_then(|grant| only_one(tenant.confine(&grant).regions.names()?));
-        of_user.or_else(|| only_one(&tenant.regions)).or_else(|| {
+        of_user.or_else(|| only_region_of(&tenant)).or_else(|| {
             let region = listed(tenant.short_id(client_id))?;
             let names = [region.to_owned(), tenant.own_id(region)];
             names.into_iter().find(|name| tenant.has_region(name))
         })
+    }
+}
+
+/// With `geo.device_scope = "region"`, the name of a tenant is a further region that it was not
+/// given.
+fn only_region_of(tenant: &Tenant) -> Option<String> {
+    let mut given = (tenant.regions.iter()).filter(|region| region.as_str() != &*tenant.name);
+    match (given.next(), given.next()) {
+        (Some(only), None) => Some(only.clone()),
+        _ => only_one(&tenant.regions),
     }
 }
 
