@@ -53,7 +53,8 @@ def is_served(port: int, region: int, name: str, sender_port: int | None = None)
 def kill_majority(servers: Servers) -> tuple[list[int], list[str]]:
     """Kills two voters of a region that have the fewest other shards in common. Returns the nodes
     that are left, and the shards without a majority."""
-    voters = {shard["shard"]: shard["voters"] for shard in shards_of(servers, 0)}
+    voters = {shard["shard"]: [int(node) for node in shard["voters"]]
+              for shard in shards_of(servers, 0)}
     down = {pair: [name for name in voters if set(pair) <= set(voters[name])]
             for region in voters if region.startswith("bench-")
             for pair in itertools.combinations(voters[region], 2)}
