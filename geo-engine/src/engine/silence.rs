@@ -277,6 +277,13 @@ impl GeoEngine {
         }
     }
 
+    /// The end of the wait after a message at `now_ms`, if the wait delays a step of the device.
+    #[must_use]
+    pub fn step_delayed_until_ms(&self, name: &str, now_ms: i64) -> Option<i64> {
+        let step = self.next_step(name, self.devices.get(name)?)?;
+        Some(now_ms + NEXT_MESSAGE_MS).filter(|until_ms| step.final_ms < *until_ms)
+    }
+
     /// The next step of a device, and its time by the clock of the log.
     fn step_due(&self, name: &str) -> Option<(i64, SilenceStep)> {
         let tracked = self.devices.get(name).filter(|known| !known.is_aside)?;

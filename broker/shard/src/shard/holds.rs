@@ -53,18 +53,32 @@ impl ShardState {
         quiet.map_or(Reply::Done, Reply::Quiet)
     }
 
-    /// Ends the hold of a device, if it has one. The caller saves the device.
+    /// Ends the hold of a device, if it has one, after its message. The caller saves the device.
     pub(super) fn end_hold(
         &mut self,
         key: &str,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        if self.engine.hold(key).is_some() {
-            let mut missed = self.missed_changes(key, &[], writes, effects);
-            self.catch_up(key, &mut missed, None, writes, effects);
-            self.engine.set_hold(key, None);
+        if self.engine.hold(key).is_none() {
+            return;
         }
+        self.catch_up_fully(key, writes, effects);
+        // The newest kept position may be old. A change of the fences must not overtake the alerts
+        // for the silence since then.
+        let rest = self.engine.step_delayed_until_ms(key, self.now_ms);
+        let rest = rest
+            .filter(|_| !self.awaits_repair(key))
+            .map(|until_ms| Hold {
+                until_ms,
+                fences_revision: self.fences.revision,
+            });
+        self.engine.set_hold(key, rest);
+    }
+
+    fn catch_up_fully(&mut self, key: &str, writes: &mut dyn Writes, effects: &mut Vec<Effect>) {
+        let mut missed = self.missed_changes(key, &[], writes, effects);
+        self.catch_up(key, &mut missed, None, writes, effects);
     }
 
     /// Ends the holds whose devices have sent nothing.
@@ -74,7 +88,8 @@ impl ShardState {
             let Some((_, key)) = first.filter(|(until_ms, _)| *until_ms <= self.now_ms) else {
                 return self.recent_fences.expire(self.now_ms, writes);
             };
-            self.end_hold(&key, writes, effects);
+            self.catch_up_fully(&key, writes, effects);
+            self.engine.set_hold(&key, None);
             self.save_device(&key, writes);
         }
     }

@@ -143,6 +143,14 @@ fn a_device_that_sends_nothing_more_is_reviewed_when_its_hold_ends() {
 }
 
 #[test]
+fn a_change_just_after_kept_positions_comes_after_the_silence_before_it() {
+    let yard = circle("yard", &fix(0, 0), 90, r#","dwell_s":30"#);
+    let incidents = [change(200, &[yard]), change(305, &[])];
+    let journey = Journey::begin(START_MS, &[], 300).drive(&walk(10), &incidents);
+    assert!(alerts(&journey).contains(&"40 geofenceDwell".to_owned()));
+}
+
+#[test]
 fn a_shard_that_does_not_know_the_time_of_a_change_still_reviews_the_device() {
     let mut journey = Journey::begin(START_MS, &[circle("yard", &fix(0, 0), 90, "")], 300);
     journey.measure(&fix(0, 0));
