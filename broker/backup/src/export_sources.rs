@@ -44,6 +44,15 @@ struct SourceReplica {
     last_index: u64,
 }
 
+impl SourceReplica {
+    /// The lowest rank is the best. Without a leader, a replica may lag by any number of entries,
+    /// which no older backup has.
+    fn rank(&self, has_leader: bool) -> impl Ord + use<> {
+        let newest = Reverse(self.last_index);
+        ((!has_leader).then_some(newest), self.lacking_days, newest)
+    }
+}
+
 impl ExportSources {
     /// `None` if a shard has a leader, but no replica that has caught up with it answers.
     pub(crate) async fn choose(node: &Node, storage: &Storage) -> Option<Self> {
@@ -111,7 +120,7 @@ async fn source_of(
     members.insert(0, node.id);
     let replicas = join_all(members.into_iter().map(ask)).await;
     let replicas = replicas.into_iter().flatten();
-    let best = replicas.min_by_key(|of| (of.lacking_days, Reverse(of.last_index)));
+    let best = replicas.min_by_key(|of| of.rank(has_leader));
     (has_leader, best)
 }
 
@@ -148,4 +157,20 @@ async fn ask_replica(
         lacking_days: progress.lacking_days,
         last_index: progress.last_entries.get(&shard.name)?.index,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_count_before_days_only_without_a_leader() {
+        let [whole, newer] = [(0, 5), (1, 9)].map(|(lacking_days, last_index)| SourceReplica {
+            node: NodeId(1),
+            lacking_days,
+            last_index,
+        });
+        assert!(newer.rank(false) < whole.rank(false));
+        assert!(whole.rank(true) < newer.rank(true));
+    }
 }
