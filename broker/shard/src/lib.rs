@@ -43,6 +43,7 @@ mod recent_fences;
 mod regions;
 mod replaced;
 mod restored;
+mod restored_moves;
 mod retained;
 mod session;
 mod shard;
@@ -76,6 +77,7 @@ pub use replaced::{replacing, still_replaces};
 pub use restored::{
     continue_after_loss, extend_events, fences_revision, stored_outline, taken_events,
 };
+pub use restored_moves::{complete_moves, drop_moved};
 pub use session::{
     EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession, packet_id_of,
 };

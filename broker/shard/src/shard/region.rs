@@ -131,7 +131,7 @@ impl ShardState {
         }
     }
 
-    pub(super) fn drop_region(&mut self, region: &str, writes: &mut dyn Writes) {
+    pub(crate) fn drop_region(&mut self, region: &str, writes: &mut dyn Writes) {
         for device in self.devices_of(region) {
             delete_pages(&device, self.engine.page_slots(&device), writes);
             self.engine.remove_device(&device);

@@ -21,7 +21,8 @@ use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, Restoration, Storage, recover_as_only_member};
 use meridian_shard::log::{ClusterNode, MetaEntry, PutNode};
 use meridian_shard::{
-    FenceCatalog, META_GROUP, MetaState, extend_events, facts, standby, taken_events,
+    FenceCatalog, META_GROUP, MetaState, complete_moves, drop_moved, extend_events, facts, standby,
+    stored_outline, taken_events,
 };
 use prost::Message as _;
 use rustix::process::geteuid;
@@ -261,7 +262,8 @@ fn explained(
     }
 }
 
-/// Lets each shard continue behind the events that sessions of other shards have already.
+/// Lets each shard continue behind the events that sessions of other shards have already, and
+/// behind the finished moves of regions.
 fn fit_together(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io::Result<()> {
     let mut ends = BTreeMap::new();
     for group in groups.iter().filter(|group| **group != META_GROUP) {
@@ -278,6 +280,31 @@ fn fit_together(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io
                 extend_events(&StateSource(reader), end, &mut Store(writes));
             })?;
         }
+    }
+    fit_moves(restoration, groups)
+}
+
+fn fit_moves(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io::Result<()> {
+    let storage = restoration.storage();
+    let meta = MetaState::restore(
+        &StateSource(&storage.reader(META_GROUP)),
+        FenceCatalog::default(),
+    );
+    let Some(map) = meta.map() else { return Ok(()) };
+    let is_open = |shard: &str| stored_outline(&StateSource(&storage.reader(shard))).open;
+    for shard in groups.iter().filter(|group| **group != META_GROUP) {
+        let mut sealed = Vec::new();
+        restoration.amend(shard, |reader, writes| {
+            sealed = complete_moves(
+                (shard, &StateSource(reader)),
+                map,
+                &is_open,
+                &mut Store(writes),
+            );
+        })?;
+        restoration.amend(shard, |reader, writes| {
+            drop_moved((shard, &StateSource(reader)), &sealed, &mut Store(writes));
+        })?;
     }
     Ok(())
 }
