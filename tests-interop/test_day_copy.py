@@ -178,8 +178,10 @@ def test_days_that_no_replica_has_are_refused_and_then_given_up(tmp_path):
         new.start()
         with pytest.raises(urllib.error.HTTPError, match="503"):
             new.get(f"/api/v1/devices/van/track?since={BEGIN_MS}")
+        send(new, "later", TIMES)
         until(lambda: new.metric("meridian_history_days_lost_total") > 0)
         until(lambda: new.metric(LACKING) == 0)
+        assert track(new, "later") == TIMES
         left = track(new, "van")
         assert len(left) < len(TIMES) and left == TIMES[len(TIMES) - len(left):]
         done(new, "DELETE", "devices/erased")

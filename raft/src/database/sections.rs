@@ -38,6 +38,15 @@ pub(crate) fn user_key(key: &[u8]) -> Vec<u8> {
     [&[USER], key].concat()
 }
 
+/// Whether the journal of `gap` has all changes that follow the entry `applied`.
+pub(crate) fn journal_continues(gap: &v1::SectionGap, applied: v1::LogId) -> bool {
+    applied.index >= gap.since_index
+        || gap.former_entries.iter().any(|span| {
+            (span.term, span.node) == (applied.term, applied.node)
+                && (span.first_index..=span.last_index).contains(&applied.index)
+        })
+}
+
 /// Gets the key and the value of a row. Returns whether to go on.
 type KeyVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<bool> + 'a;
 
@@ -98,9 +107,13 @@ impl StateAt<'_> {
     }
 
     /// `None` without a state, and while a snapshot replaces it.
-    pub(crate) fn applied_index(&self) -> io::Result<Option<u64>> {
+    pub(crate) fn last_applied(&self) -> io::Result<Option<v1::LogId>> {
         let applied = self.record::<v1::Applied>(&[APPLIED], &[])?;
-        Ok(applied.and_then(|applied| Some(applied.last?.index)))
+        Ok(applied.and_then(|applied| applied.last))
+    }
+
+    pub(crate) fn applied_index(&self) -> io::Result<Option<u64>> {
+        Ok(self.last_applied()?.map(|last| last.index))
     }
 
     /// The sections in the order of their keys.

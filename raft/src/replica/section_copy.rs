@@ -10,9 +10,11 @@ use std::io;
 use bytes::Bytes;
 use meridian_proto::raft::v1;
 
+use crate::codec;
 use crate::database::changes::BatchChanges;
 use crate::database::keys::{GAP, JOURNAL_RANGE, JOURNAL_ROW, SECTION, USER, starting_with};
-use crate::database::sections::{StateAt, deleted_range, user_key};
+use crate::database::sections::{StateAt, deleted_range, journal_continues, user_key};
+use crate::replica::term_starts::TermStarts;
 use crate::storage::Storage;
 
 /// A page ends with the row that exceeds this size. Readers of the group wait while it is written.
@@ -50,12 +52,16 @@ impl Storage {
     }
 
     /// Prepares `group` for a recovery that continues it at the entry `index`. A replica before
-    /// that entry may have applied entries that are lost, so only its version can qualify its copy.
+    /// that entry may have applied entries that are lost, so each gap notes those that are not.
     pub(crate) fn move_gaps(&self, group: &str, index: u64) -> io::Result<()> {
-        let group = self.inner.collected.of(group);
-        self.inner.change_state(&group, |own| {
+        let collected = self.inner.collected.of(group);
+        self.inner.change_state(&collected, |own| {
+            let applied = own.last_applied()?.as_ref().map(codec::id_from_disk);
+            let leaders = TermStarts::read(self, group, applied)?;
             let mut changes = BatchChanges::default();
             for (section, mut gap) in own.records::<v1::SectionGap>(GAP)? {
+                gap.former_entries
+                    .extend(leaders.spans_from(gap.since_index));
                 gap.since_index = index;
                 changes.put_record(GAP, &section, &gap);
             }
@@ -74,7 +80,33 @@ impl Storage {
         query: &v1::SectionPageQuery,
     ) -> io::Result<Option<v1::SectionPage>> {
         let group = self.inner.collected.of(group);
-        self.inner.read_state(&group, |own| read_page(own, query))
+        self.inner.read_state(&group, |own| {
+            match own.record::<v1::SectionGap>(GAP, &query.prefix)? {
+                Some(_) => Ok(None),
+                None => read_page(own, query),
+            }
+        })
+    }
+
+    /// Answers a query for a section that seems lost with the rows that this replica has of it, if
+    /// any. `None` if it has a whole copy that fits, or may have one after its snapshot.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn read_remains(
+        &self,
+        group: &str,
+        query: &v1::SectionPageQuery,
+    ) -> io::Result<Option<v1::SectionPage>> {
+        let group = self.inner.collected.of(group);
+        self.inner.read_state(&group, |own| {
+            let has = |kind| own.record::<()>(kind, &query.prefix).map(|of| of.is_some());
+            Ok(match read_page(own, query)? {
+                Some(page) => has(GAP)?.then_some(page),
+                None if has(SECTION)? && own.applied_index()?.is_none() => None,
+                None => Some(v1::SectionPage::default()),
+            })
+        })
     }
 
     /// Stores the answer to `query`. Does nothing if the gap has changed since, or if this replica
@@ -110,16 +142,14 @@ fn read_page(
     query: &v1::SectionPageQuery,
 ) -> io::Result<Option<v1::SectionPage>> {
     let record = own.record::<v1::SectionRecord>(SECTION, &query.prefix)?;
-    let (Some(gap), Some(record), Some(applied_index)) = (&query.gap, record, own.applied_index()?)
-    else {
+    let (Some(gap), Some(record), Some(applied)) = (&query.gap, record, own.last_applied()?) else {
         return Ok(None);
     };
-    let is_new_enough = applied_index >= gap.since_index || record.version == gap.since_version;
-    if !is_new_enough || own.record::<v1::SectionGap>(GAP, &query.prefix)?.is_some() {
+    if !journal_continues(gap, applied) && record.version != gap.since_version {
         return Ok(None);
     }
     let mut page = v1::SectionPage {
-        applied_index,
+        applied_index: applied.index,
         ..Default::default()
     };
     let mut bytes = 0;

@@ -103,6 +103,20 @@ impl TermStarts {
         true
     }
 
+    /// The applied entries from `index` on, as far as their leaders are known.
+    pub(crate) fn spans_from(&self, index: u64) -> Vec<v1::section_gap::Span> {
+        let ends = self.starts.iter().skip(1).map(|next| next.index() - 1);
+        let ends = ends.chain(self.applied.map(|last| last.index()));
+        let spans = self.starts.iter().map(codec::id_to_disk).zip(ends);
+        let spans = spans.map(|(start, last_index)| v1::section_gap::Span {
+            term: start.term,
+            node: start.node,
+            first_index: start.index.max(index),
+            last_index,
+        });
+        spans.filter(|span| span.last_index >= index).collect()
+    }
+
     /// The last applied entry.
     pub(crate) fn applied(&self) -> Option<Id> {
         self.applied

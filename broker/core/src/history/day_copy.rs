@@ -1,12 +1,16 @@
-//! Copies the days that a snapshot has left out from the other members, the newest one first.
+//! Copies the days that a snapshot has left out from the other nodes, the newest one first.
 //!
 //! `store of a member ─► pages ─► **day copy** ─► store`. The replica votes and serves meanwhile.
 
+mod lost_days;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::problems::Problems;
 use meridian_base::runtime;
+use meridian_proto::NodeId;
 use meridian_proto::raft::v1::{SectionPage, SectionPageQuery};
 use meridian_raft::{SpaceLevel, Storage};
 use prost::Message as _;
@@ -76,6 +80,7 @@ impl HistoryKeeper {
             return;
         };
         (self.shards.questions).register(AskPage(Arc::downgrade(&backend)));
+        (self.shards.questions).register(lost_days::AskRemains(Arc::downgrade(&backend)));
         let copy = DayCopy {
             keeper: &self,
             shard,
@@ -100,7 +105,7 @@ struct DayCopy<'a> {
 
 impl DayCopy<'_> {
     async fn copy_all(&self) {
-        let mut failure = None;
+        let (mut failure, mut lost_since) = (None, BTreeMap::new());
         loop {
             let lacking = self.shard.reader.lacking_sections();
             let mut left = lacking.len();
@@ -117,47 +122,67 @@ impl DayCopy<'_> {
                 self.report(left, failure.as_ref());
             }
             if left > 0 {
+                self.give_up_lost(&mut lost_since).await;
                 runtime::sleep(RETRY_DELAY).await;
             }
         }
     }
 
     async fn copy_day(&self, day: &[u8]) -> Result<(), DayCopyError> {
-        let store = || (self.storage.clone(), self.shard.name.clone());
-        loop {
-            if self.storage.space().level() > SpaceLevel::Ample {
-                return Err(DayCopyError::NoRoom);
-            }
-            let ((storage, name), day) = (store(), day.to_vec());
-            let query = runtime::blocking(move || storage.next_page_query(&name, &day));
-            let Some(query) = query.await? else {
-                return Ok(());
-            };
+        while let Some(query) = self.next_query(day).await? {
             let page = self.fetch(&query).await?;
-            if !(self
-                .shard
-                .group
-                .has_applied(page.applied_index, APPLY_TIMEOUT))
-            .await
-            {
-                return Err(DayCopyError::Lagging);
-            }
-            let ((storage, name), bytes) = (store(), page.encoded_len() as u64);
-            // A page must not be written behind the deletion of the replica.
-            let _stays = self.shard.replica_change.lock().await;
-            let _turn = self.keeper.copy_turn.acquire().await;
-            runtime::blocking(move || storage.write_page(&name, &query, &page)).await?;
-            metrics::counter!("meridian_history_copied_bytes_total").increment(bytes);
+            self.write(query, page).await?;
+        }
+        Ok(())
+    }
+
+    fn check_room(&self) -> Result<(), DayCopyError> {
+        match self.storage.space().level() > SpaceLevel::Ample {
+            true => Err(DayCopyError::NoRoom),
+            false => Ok(()),
         }
     }
 
+    async fn next_query(&self, day: &[u8]) -> Result<Option<SectionPageQuery>, DayCopyError> {
+        self.check_room()?;
+        let (storage, name, day) = (self.storage.clone(), self.shard.name.clone(), day.to_vec());
+        Ok(runtime::blocking(move || storage.next_page_query(&name, &day)).await?)
+    }
+
+    async fn write(&self, query: SectionPageQuery, page: SectionPage) -> Result<(), DayCopyError> {
+        let group = &self.shard.group;
+        if !group.has_applied(page.applied_index, APPLY_TIMEOUT).await {
+            return Err(DayCopyError::Lagging);
+        }
+        let (storage, name) = (self.storage.clone(), self.shard.name.clone());
+        let bytes = page.encoded_len() as u64;
+        // A page must not be written behind the deletion of the replica.
+        let _stays = self.shard.replica_change.lock().await;
+        let _turn = self.keeper.copy_turn.acquire().await;
+        runtime::blocking(move || storage.write_page(&name, &query, &page)).await?;
+        metrics::counter!("meridian_history_copied_bytes_total").increment(bytes);
+        Ok(())
+    }
+
+    /// All other nodes, the members first. After a recovery, any node may still have a replica.
+    fn sources(&self) -> Vec<NodeId> {
+        let (members, forks) = (self.shard.other_members(), self.shard.group.forks());
+        let mut others = Vec::from_iter(self.keeper.meta.lock().nodes().keys().copied());
+        others.retain(|node| {
+            *node != self.shard.machine.node()
+                && !members.contains(node)
+                && !forks.contains_key(node)
+        });
+        [members, others].concat()
+    }
+
     async fn fetch(&self, query: &SectionPageQuery) -> Result<SectionPage, DayCopyError> {
-        let (mut members, mut reasons) = (self.shard.other_members(), Vec::new());
-        if members.is_empty() {
+        let (mut sources, mut reasons) = (self.sources(), Vec::new());
+        if sources.is_empty() {
             reasons.push("the shard has no other member".to_owned());
         }
-        while let Some(node) = self.shard.remote.source_among(&members) {
-            members.retain(|member| *member != node);
+        while let Some(node) = self.shard.remote.source_among(&sources) {
+            sources.retain(|source| *source != node);
             match self
                 .shard
                 .ask_node::<AskPage>(node, query, Respondent::Replica)
@@ -180,7 +205,7 @@ impl DayCopy<'_> {
         reason.extend(failure.map(|failure| format!(", and {failure}")));
         let next_step = match failure {
             Some(DayCopyError::NoSource(_)) => {
-                "start the other nodes of the shard; if their data are lost, evict them, and the \
+                "start the other nodes; if their data are lost, evict them, and the \
                  days that no replica has are given up"
             }
             Some(DayCopyError::NoRoom) => "free disk space on this node",

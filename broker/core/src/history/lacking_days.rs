@@ -6,10 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_shard::history::{DAY_MS, day_of_section};
+use meridian_shard::history::day_of_section;
 use meridian_shard::log;
 
 use super::{POLL_INTERVAL, next_round};
@@ -17,10 +16,6 @@ use crate::shards::{Question, Respondent, Shard, Shards};
 
 /// Maximum wait of a replica for the entries that the asking node has.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(800);
-/// Interval between two looks for days that no member has.
-const LOSS_INTERVAL: Duration = Duration::from_secs(5);
-/// A day is lost after so many looks in a row. Until then, a node that has it may become a member.
-const LOSS_LOOKS: usize = 12;
 
 impl Shard {
     /// The days of the history that the replica of this node has yet to copy, oldest first.
@@ -126,51 +121,18 @@ pub(super) async fn begin_versions(shards: &Shards, shard: &Shard) {
     }
 }
 
-/// Deletes the days that no member has, which would block erasures, backups and moves for ever.
-/// Returns when this leader has all days.
-pub(super) async fn delete_lost(shard: &Shard) {
-    while !shard.lacking_days().is_empty() {
-        let lost = lost_days(shard).await;
-        let change = log::ChangeHistory {
-            delete_days: lost.clone(),
-            ..Default::default()
-        };
-        if lost.is_empty() || !propose(shard, change).await {
-            continue;
-        }
-        metrics::counter!("meridian_history_days_lost_total").increment(lost.len() as u64);
-        for day in lost {
-            tracing::error!(
-                shard = shard.name,
-                starts_ms = day * DAY_MS,
-                "Gave up a day of the history, because no replica has it any more: only a backup can bring it back"
-            );
-        }
+/// The days that all members lack. A member that does not answer may have any day.
+pub(super) async fn lacking_on_all(shard: &Shard) -> Vec<i64> {
+    let mut days = shard.lacking_days();
+    for node in shard.other_members() {
+        let lacking = lacking_on(shard, node).await;
+        days.retain(|day| lacking.as_ref().is_ok_and(|(_, days)| days.contains(day)));
     }
-}
-
-/// The days that all members lack at each look. A member that does not answer may have any day.
-async fn lost_days(shard: &Shard) -> Vec<i64> {
-    let mut lost = shard.lacking_days();
-    for _ in 0..LOSS_LOOKS {
-        runtime::sleep(LOSS_INTERVAL).await;
-        for node in shard
-            .other_members()
-            .into_iter()
-            .chain([shard.machine.node()])
-        {
-            let lacking = lacking_on(shard, node).await;
-            lost.retain(|day| lacking.as_ref().is_ok_and(|(_, days)| days.contains(day)));
-            if lost.is_empty() {
-                return lost;
-            }
-        }
-    }
-    lost
+    days
 }
 
 /// Returns whether the command was applied. Otherwise the leader finds its work again.
-async fn propose(shard: &Shard, change: log::ChangeHistory) -> bool {
+pub(super) async fn propose(shard: &Shard, change: log::ChangeHistory) -> bool {
     let proposed = shard
         .propose(log::command::Body::ChangeHistory(change))
         .await;

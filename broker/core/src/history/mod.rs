@@ -105,7 +105,6 @@ impl HistoryKeeper {
                     retention::run(&self, shard),
                     import::run(shard),
                     lacking_days::begin_versions(&self.shards, shard),
-                    lacking_days::delete_lost(shard),
                 )
             };
             tokio::select! {

@@ -151,6 +151,16 @@ impl HistoryDays {
         Some((day + 1) * DAY_MS)
     }
 
+    /// Gives a new version to a day that has lost rows. Returns the time at which the loss ends.
+    pub(crate) fn note_loss(&mut self, day: i64, writes: &mut dyn Writes) -> Option<i64> {
+        // Without the whole index and all marks, chunks would keep or show erased devices.
+        if self.days.get(&day)?.archive.is_some() {
+            return self.delete(day, writes);
+        }
+        self.changed.insert(day);
+        Some(self.now_ms.min((day + 1) * DAY_MS))
+    }
+
     /// Deletes the held-back positions of a day.
     pub(crate) fn delete_held(&mut self, day: i64, writes: &mut dyn Writes) {
         if self.days.contains_key(&day) {

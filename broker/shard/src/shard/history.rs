@@ -226,6 +226,10 @@ impl ShardState {
             let end_ms = self.days.delete(day, writes);
             history.complete_since_ms = history.complete_since_ms.max(end_ms);
         }
+        for day in change.lost_days {
+            let end_ms = self.days.note_loss(day, writes);
+            history.complete_since_ms = history.complete_since_ms.max(end_ms);
+        }
         for day in change.delete_held {
             self.days.delete_held(day, writes);
         }

@@ -213,6 +213,72 @@ fn a_recovered_state_takes_no_day_that_a_lost_entry_has_changed() {
 }
 
 #[test]
+fn a_recovered_state_takes_the_day_of_a_replica_that_lags_in_the_same_log() {
+    // The lagging replica has entry 49 of term 1. In the second case, the recovered one has not.
+    for (term_begins, lacking) in [(1, vec![]), (50, vec![1_u8])] {
+        let mut log = full_days();
+        let (mut whole, mut newest) = (Replica::new(&log), Replica::new(&Log::new()));
+        newest.install(&whole);
+        log.push((1, Change::Put(0)));
+        whole.apply(&log);
+        log.push((1, Change::Delete(1)));
+        newest.apply(&log);
+        let mut writes = StateWrites::with_capacity(0);
+        writes.put_term_starts(&[0, 1, 0, 1, 1, term_begins].map(u64::to_be_bytes).concat());
+        newest.commit(writes);
+        for index in [1000, 2000] {
+            newest.storage.move_gaps(GROUP, index).unwrap();
+        }
+        let query = newest
+            .storage
+            .next_page_query(GROUP, &[1])
+            .unwrap()
+            .unwrap();
+        let page = whole.storage.read_page(GROUP, &query).unwrap();
+        assert_eq!(page.is_some(), lacking.is_empty());
+        whole.install(&newest);
+        newest.copy_all(&whole);
+        for replica in [whole, newest] {
+            assert_eq!(replica.lacking(), lacking);
+            replica.check(&log);
+        }
+    }
+}
+
+#[test]
+fn replicas_end_with_all_rows_that_any_of_them_has_of_a_lost_day() {
+    let mut log = full_days();
+    let mut lost = Replica::new(&log);
+    let [mut leader, mut other] = [(); 2].map(|()| Replica::new(&Log::new()));
+    other.install(&lost);
+    log.extend([(1, Change::Put(7)), (1, Change::Put(8))]);
+    other.apply(&log);
+    lost.apply(&log);
+    leader.install(&lost);
+    log.extend([(1, Change::Delete(8)), (1, Change::Put(9))]);
+    leader.apply(&log);
+    let query = leader
+        .storage
+        .next_page_query(GROUP, &[1])
+        .unwrap()
+        .unwrap();
+    assert_eq!(lost.storage.read_remains(GROUP, &query).unwrap(), None);
+    let page = other.storage.read_remains(GROUP, &query).unwrap().unwrap();
+    leader.storage.write_page(GROUP, &query, &page).unwrap();
+    assert_eq!(leader.storage.next_page_query(GROUP, &[1]).unwrap(), None);
+    other.apply(&log);
+    other.copy_all(&leader);
+    for replica in [leader, other] {
+        let mut keys = Vec::new();
+        replica
+            .storage
+            .reader(GROUP)
+            .scan(&[1], &mut |key, _| keys.push(key[1]));
+        assert_eq!((keys, replica.lacking()), (vec![7, 9], vec![0, 2]));
+    }
+}
+
+#[test]
 fn one_of_28_comparisons_finds_a_damaged_day() {
     let [right, damaged] = [(); 2].map(|()| Replica::new(&full_days()));
     let mut writes = StateWrites::with_capacity(0);

@@ -15,7 +15,7 @@ use prost::Message as _;
 use super::file::SnapshotReader;
 use crate::database::changes::BatchChanges;
 use crate::database::keys::{GAP, JOURNAL_RANGE, JOURNAL_ROW, SECTION, all_except};
-use crate::database::sections::{StateAt, user_key};
+use crate::database::sections::{StateAt, journal_continues, user_key};
 
 /// The sections of a snapshot, by their prefixes.
 #[derive(Default)]
@@ -49,14 +49,14 @@ impl SnapshotSections {
     /// The first step of an installation: it deletes all of `own` but the kept sections, and sets
     /// the new versions and gaps. An installation that is repeated thus keeps the same sections.
     pub(super) fn clear(&self, own: &StateAt<'_>) -> io::Result<BatchChanges> {
-        let applied_index = own.applied_index()?;
+        let applied = own.last_applied()?;
         let (mut kept, mut gaps) = (Vec::new(), Vec::new());
         for (section, sent) in &self.gaps {
             let new = self.records.get(section).map(|record| record.version);
             let has_journal = new != Some(sent.since_version);
             let is_usable = |present: v1::SectionRecord| {
                 [new, Some(sent.since_version)].contains(&Some(present.version))
-                    || has_journal && applied_index >= Some(sent.since_index)
+                    || has_journal && applied.is_some_and(|last| journal_continues(sent, last))
             };
             if !own.record(SECTION, section)?.is_some_and(is_usable) {
                 gaps.push((section, sent.clone()));
@@ -65,7 +65,13 @@ impl SnapshotSections {
             kept.push(user_key(section));
             if let Some(v1::SectionGap { next_key, .. }) = own.record(GAP, section)? {
                 kept.extend([JOURNAL_RANGE, JOURNAL_ROW].map(|kind| [kind, section].concat()));
-                gaps.push((section, v1::SectionGap { next_key, ..*sent }));
+                gaps.push((
+                    section,
+                    v1::SectionGap {
+                        next_key,
+                        ..sent.clone()
+                    },
+                ));
             }
         }
         let mut changes = BatchChanges::default();

@@ -186,7 +186,7 @@ fn gaps_of_receiver(state: &StateAt<'_>) -> io::Result<BTreeMap<Vec<u8>, v1::Sec
         let new = v1::SectionGap {
             since_index,
             since_version: section.version,
-            next_key: None,
+            ..Default::default()
         };
         let gap = gaps.entry(section.prefix.clone()).or_insert(new);
         gap.next_key = Some(section.prefix.into());
