@@ -84,10 +84,10 @@ fn with_little_disk_space_only_messages_that_must_be_stored_are_refused() {
     let topic = "gps/hel/tram-1/position";
     let position = crate::support::client::publication(topic, fix, QoS::AtLeastOnce, 900);
     publisher.send_packet(&position).unwrap();
-    let answer = publisher.receive(WAIT);
-    assert!(
-        matches!(&answer, Received::Packet(packet) if matches!(**packet, Packet::Disconnect(_))),
-        "a device keeps its position only without a PUBACK: {answer:?}"
+    assert_eq!(
+        publisher.receive(WAIT),
+        Received::Closed,
+        "a device keeps its position only without a PUBACK"
     );
     // 3.1.1 has no reason codes, and an acknowledgement would be wrong, so the connection is
     // closed.

@@ -401,6 +401,11 @@ fn assert_parameters(broker: &Broker, path: &str, url: &str, operation: &Value) 
         (answer.0, problem)
     };
     let (status, problem) = get("unknown=1");
+    // Load balancers add parameters of their own to a probe.
+    if path == "/readyz" {
+        assert_eq!((status, described), (200, BTreeSet::from(["strict"])));
+        return;
+    }
     if LENIENT.contains(&path) {
         assert_eq!(status, 200, "{path}");
         assert_eq!(described, BTreeSet::from(["cursor", "limit"]), "{path}");
