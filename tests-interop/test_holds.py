@@ -207,7 +207,7 @@ def test_kept_positions_give_the_same_results_while_fences_change_and_leaders_ar
         devices = [example(language, node.tcp) for language in LANGUAGES]
 
         def walk(*places):
-            # The clock of the log may differ a little from that of the positions.
+            # A change of the fences takes a moment to reach the shard.
             time.sleep(0.5)
             for position in map(fix, places):
                 for device in devices:

@@ -183,6 +183,14 @@ impl LeaderClock {
         next_stamp(self.last_ms, passed, now_ms).0
     }
 
+    /// The time by which the last stamp is behind the wall clocks, milliseconds. Each change of the
+    /// leader can add to it.
+    #[must_use]
+    pub fn lag_ms(&self) -> u32 {
+        let lag_ms = self.clocks.message_ms().saturating_sub(self.last_ms);
+        u32::try_from(lag_ms.max(0)).unwrap_or(u32::MAX)
+    }
+
     /// The next stamp, epoch milliseconds.
     pub fn stamp(&mut self) -> i64 {
         let now = runtime::now();

@@ -37,7 +37,7 @@ impl RecentChange {
 /// The fences around one device, from one change to the next.
 pub(crate) struct FencePeriod {
     pub(crate) revision: u64,
-    /// The time of the change, by the log's clock.
+    /// The time of the change, by the wall clocks.
     pub(crate) from_ms: i64,
     pub(crate) fences: Arc<FenceIndex>,
 }

@@ -55,6 +55,8 @@ pub struct ShardState {
     shard: String,
     /// The log's clock.
     now_ms: i64,
+    /// See [`log::Entry::lag_ms`], for the entry that is being applied.
+    lag_ms: u32,
     events: EventLog,
     next_epoch: u64,
     settings: log::Settings,
@@ -128,6 +130,7 @@ impl ShardState {
         ShardState {
             shard: shard.to_owned(),
             now_ms: meta.now_ms,
+            lag_ms: 0,
             events: EventLog {
                 first: meta.first_offset,
                 next: meta.next_offset,
@@ -186,6 +189,7 @@ impl ShardState {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         self.now_ms = self.now_ms.max(entry.proposed_at_ms);
+        self.lag_ms = entry.lag_ms;
         self.days.begin(self.now_ms);
         let admitted = self.applied_batches.admit(&entry);
         let first = entry.first + admitted.start as u64;

@@ -123,6 +123,7 @@ fn play(input: &mut Unstructured<'_>) -> Result<()> {
         let entry = log::Entry {
             proposed_at_ms: now_ms,
             node: 7,
+            lag_ms: 0,
             boot: 1,
             first: number,
             commands,

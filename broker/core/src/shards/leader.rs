@@ -157,8 +157,11 @@ impl Leader {
         if !leads || !self.knows_time() || !self.serving.permits() {
             return Err(AppendError::NotNow);
         }
-        let now_ms = self.clock.lock().stamp();
-        let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
+        let (now_ms, lag_ms) = {
+            let mut clock = self.clock.lock();
+            (clock.stamp(), clock.lag_ms())
+        };
+        let stamped = long_copy(entry.len(), || stamp(entry, now_ms, lag_ms));
         self.entries.increment(1);
         self.load.add_bytes(stamped.len());
         match self.group.propose_with(stamped, attachment).await {
@@ -258,9 +261,10 @@ impl Leader {
 
 /// Adds the time of the proposal to an encoded entry without decoding it: in protobuf, the last
 /// value of a field counts.
-fn stamp(entry: Bytes, proposed_at_ms: i64) -> Bytes {
+fn stamp(entry: Bytes, proposed_at_ms: i64, lag_ms: u32) -> Bytes {
     let time = log::Entry {
         proposed_at_ms,
+        lag_ms,
         ..Default::default()
     };
     let mut stamped = BytesMut::with_capacity(entry.len() + 16);
@@ -486,7 +490,7 @@ mod tests {
             commands: vec![log::Command::default(); 2],
             ..Default::default()
         };
-        let stamped = stamp(Bytes::from(entry.encode_to_vec()), 77);
+        let stamped = stamp(Bytes::from(entry.encode_to_vec()), 77, 0);
         let read = log::Entry::decode(stamped).expect("an entry");
         assert_eq!(read.proposed_at_ms, 77);
         assert_eq!((read.node, read.first, read.commands.len()), (3, 9, 2));

@@ -72,6 +72,7 @@ pub(crate) async fn run(
             unapplied.add(waiters);
             let entry = log::Entry {
                 proposed_at_ms: 0,
+                lag_ms: 0,
                 commands,
                 node: node.0,
                 boot,

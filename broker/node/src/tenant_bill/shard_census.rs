@@ -230,6 +230,7 @@ mod tests {
         for (first, body, is_released) in [(1, fixes, false), (2, release, true)] {
             let entry = log::Entry {
                 proposed_at_ms: NOW_MS,
+                lag_ms: 0,
                 commands: vec![log::Command {
                     body: Some(body),
                     connection: None,

@@ -79,7 +79,9 @@ impl ShardState {
         }
         prepared.add_to(&mut self.fence_journal);
         if self.engine.first_hold().is_some() {
-            prepared.add_to_recent(&mut self.recent_fences, &self.fences, self.now_ms);
+            // The time is compared with those of positions.
+            let at_ms = self.now_ms.saturating_add(self.lag_ms.into());
+            prepared.add_to_recent(&mut self.recent_fences, &self.fences, at_ms);
         }
         self.engine.set_fences(self.fences.index());
         if prepared.put.seed {
@@ -92,7 +94,7 @@ impl ShardState {
         Reply::Done
     }
 
-    /// Reviews a device. No fix causes the alerts, so they get `ts_ms`, a time of the log.
+    /// Reviews a device. No fix causes the alerts, so they get `ts_ms`.
     pub(super) fn review_device(
         &mut self,
         key: &str,

@@ -4,7 +4,7 @@ use meridian_geo_engine::{Coordinate, Fix};
 use meridian_shard::log;
 
 use super::{DEVICE, Incident, Journey, circle};
-use crate::support::START_MS;
+use crate::support::{START_MS, entry};
 
 fn fix(after_s: i64, north_m: i64) -> Fix {
     let at = Coordinate::from_degrees(60.0 + north_m as f64 / 111_195.0, 25.0);
@@ -148,6 +148,32 @@ fn a_change_just_after_kept_positions_comes_after_the_silence_before_it() {
     let incidents = [change(200, &[yard]), change(305, &[])];
     let journey = Journey::begin(START_MS, &[], 300).drive(&walk(10), &incidents);
     assert!(alerts(&journey).contains(&"40 geofenceDwell".to_owned()));
+}
+
+#[test]
+fn a_change_has_its_real_time_although_the_clock_of_the_log_is_behind() {
+    let mut journey = Journey::begin(START_MS, &[], 300);
+    journey.measure(&fix(0, 0));
+    let (id, feature_json) = circle("behind", &fix(0, 100), 50, "");
+    let put = log::PutFences {
+        revision: 2,
+        upserts: vec![log::FenceRecord {
+            id,
+            feature_json,
+            rev: 2,
+            extended: true,
+        }],
+        ..Default::default()
+    };
+    let change = log::Entry {
+        lag_ms: 100_000,
+        ..entry(START_MS, None, log::command::Body::PutFences(put))
+    };
+    let shard = &mut journey.fleet.shards[0];
+    shard.state.apply(change, &mut shard.store, &mut Vec::new());
+    assert_eq!(shard.state.fences().len(), 1);
+    walk(300)[1..].iter().for_each(|fix| journey.measure(fix));
+    assert_eq!((journey.messages.len(), alerts(&journey)), (2, vec![]));
 }
 
 #[test]
