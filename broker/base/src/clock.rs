@@ -161,7 +161,9 @@ impl LeaderClock {
     /// has passed since. 0 means a log without stamps: continuing from 0 would let half a century
     /// pass when the next node leads.
     pub fn observe(&mut self, stamp_ms: i64) {
-        if stamp_ms == 0 {
+        // An entry without a stamp, such as the first one of a leader, repeats the last stamp. The
+        // time since then has passed.
+        if stamp_ms == 0 || stamp_ms == self.last_ms && self.last.is_some() {
             return;
         }
         if self.follows || stamp_ms > self.last_ms {
@@ -305,6 +307,17 @@ mod tests {
         clock.observe(led);
         let stamp = clock.stamp();
         assert!((led..led + HOUR / 2).contains(&stamp), "{stamp}");
+    }
+
+    #[test]
+    fn an_entry_without_a_stamp_does_not_take_back_an_idle_time() {
+        let (mut clock, stamp_ms) = (LeaderClock::new(Arc::default(), 0), wall_ms() - HOUR);
+        clock.follow();
+        clock.observe(stamp_ms);
+        std::thread::sleep(std::time::Duration::from_millis(30));
+        clock.observe(stamp_ms);
+        clock.lead();
+        assert!(clock.stamp() >= stamp_ms + 30);
     }
 
     #[test]
