@@ -17,7 +17,7 @@ Use = Callable[[int], object]
 # The limits of a tenant. That of devices is the one of a job.
 DEVICES = 10_000
 VEHICLES = USERS = RULES = 20_000
-OVERLAPPING_FENCES = 256
+OVERLAPPING_FENCES = 1000
 FENCES = 40_000
 MESSAGE_FIXES = 21_000
 HASH = "$6$" + "A" * 16 + "$" + "A" * 86 + "=="
@@ -66,7 +66,7 @@ def long_messages(tenant: Tenant) -> Use:
 
 
 def overlap(tenant: Tenant) -> Use:
-    """messages of 2,000 positions inside 256 fences"""
+    """messages of 2,000 positions inside 1,000 fences"""
     tenant.call("POST", "fences", circles(OVERLAPPING_FENCES, 20_000))
     payload = track(2000)
     return lambda turn: tenant.publish([(tenant.topic(f"d{turn}"), payload)])
