@@ -40,7 +40,7 @@ def test_each_vehicle_has_a_description_and_a_week_of_trips_and_visits(demo):
 
 
 def test_the_past_leaves_no_open_alert_and_the_rule_tells_only_of_the_sos(demo):
-    [sos] = get(demo, "alerts/critical")["data"]
+    [sos] = until(lambda: get(demo, "alerts/critical")["data"])
     assert (sos["reason"], sos["vehicle"]["name"]) == ("sos", "Truck 3")
     warnings = f"alerts?severity=warning&until={sos['ts'] - 600_000}"
     assert get(demo, f"{warnings}&acknowledged=true")["data"]
