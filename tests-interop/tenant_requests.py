@@ -112,8 +112,8 @@ NEUTRAL: dict[str, list[Request]] = {
 CLOSED = """
 listNodes changeNode promote rebalance listProblems addRegion removeRegion listShards splitShard
 transferShard verifyShard moveShard listSinks pauseSink resumeSink replaySink stopReplay testSink
-planShardRecovery recoverShard
-giveUpArchivedDay getBackupSchedule createBackup noteBackup reload traceClient putTenant removeTenant
+planShardRecovery recoverShard giveUpArchivedDay
+getBackupSchedule createBackup noteBackup reload traceClient putTenant removeTenant
 changeCopies getClusterLoad getClusterActivity getScrub scrub
 """.split()
 

@@ -47,7 +47,7 @@ beforeEach(() => {
     const path = url.replace('/api/v1/', '');
     asked.push(path);
     const answer = answers[path.split('?')[0]!]!();
-    return { ok: true, status: 200, json: async () => answer };
+    return { ok: true, status: 200, headers: new Headers(), json: async () => answer };
   });
 });
 
