@@ -49,6 +49,15 @@ def test_the_past_leaves_no_open_alert_and_the_rule_tells_only_of_the_sos(demo):
     assert "MRD-103" in message["text"]
 
 
+def test_a_second_demo_is_refused_and_leaves_the_first_one_alone(demo):
+    pid = (demo.folder / "node-1/pid").read_text()
+    second = [os.environ["MERIDIAN_BIN"], "demo", f"--http-port={demo.http}"]
+    ran = subprocess.run([*second, f"--data-dir={demo.folder}"],
+                         capture_output=True, text=True, timeout=120, check=False)
+    assert ran.returncode == 1 and "--http-port" in ran.stderr
+    assert (demo.folder / "node-1/pid").read_text() == pid
+
+
 def test_the_printed_link_shows_a_vehicle_to_a_customer(demo):
     [token] = re.findall(rf"customer +{demo.url}track.html#(\S+)", demo.output())
     headers = {"Authorization": f"Bearer {token}"}

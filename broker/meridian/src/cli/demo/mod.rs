@@ -67,6 +67,7 @@ pub(super) fn run(args: &DemoArgs) -> CommandResult {
         http: args.http_port,
         cluster: args.cluster_port,
     };
+    (0..args.nodes).try_for_each(|at| nodes::require_free(ports.http + at))?;
     let mut nodes = DemoNodes::start(args.nodes, &args.data_dir, ports, REGION)?;
     super::runtime()?.block_on(async {
         tokio::select! {

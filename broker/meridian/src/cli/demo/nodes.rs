@@ -1,6 +1,7 @@
 //! The nodes of the demo: child processes on loopback, which end with this process.
 
 use std::fs::File;
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -20,6 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Time limit until all nodes serve.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a port may stay in use before the start.
+const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one node to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -54,6 +57,21 @@ fn region_settings(region: &str) -> [(&str, &str); 4] {
         ("MERIDIAN__GEO__REGION", region),
         ("MERIDIAN__GEO__REGIONS__DEMO-*", region),
     ]
+}
+
+/// Without this check, the demo would take another node on that port for its own, and send it the
+/// company. The nodes of a demo that was just killed get some seconds to stop.
+pub(super) fn require_free(http_port: u16) -> Result<(), String> {
+    let deadline = Instant::now() + PORT_TIMEOUT;
+    while let Err(error) = TcpListener::bind(("127.0.0.1", http_port)) {
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "127.0.0.1:{http_port}: {error}; stop the other demo or node, or choose other ports with --http-port, --port, --ws-port and --cluster-port"
+            ));
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
 }
 
 impl DemoNodes {
