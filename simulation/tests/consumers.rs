@@ -1,4 +1,4 @@
-//! Consumers that replay, or lose a member of their group, while devices send and nodes crash.
+//! Consumers that replay, or whose group changes, while devices send and nodes crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,6 +138,11 @@ fn faults(seed: u64) -> Vec<String> {
         stay: rng.u64(300 * MS..2 * SECOND),
         ..Consumer::new("persistent", REPLAY, 1000)
     };
+    // It gets devices whose events wait for the members that are offline.
+    start(&Consumer {
+        name: "joins",
+        ..group.clone()
+    });
     let consumers = [group, restless, Consumer::new("clean", REPLAY, 0)];
     consumers[1..].iter().for_each(start);
     pass(rng.u64(..200 * MS));

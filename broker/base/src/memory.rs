@@ -3,7 +3,7 @@
 //! `/proc ─► **memory** ─► retained messages, queues`. Retained messages and the queues of offline
 //! clients are in the memory of every node, and are loaded again at a restart: a node that the
 //! kernel killed for lack of memory would be killed again. So while the process is above its limit,
-//! no further messages are retained or queued for offline clients.
+//! no further messages are retained, and the long queues of offline clients stop growing.
 
 use std::fs;
 use std::path::Path;
@@ -67,8 +67,8 @@ impl Memory {
                 tracing::error!(
                     taken,
                     max = self.max,
-                    "Memory use exceeds limits.max_memory: retaining and queueing no more messages. \
-                     Delete retained messages and sessions, or raise the limit"
+                    "Memory use exceeds limits.max_memory: retaining no more messages, and long \
+                     queues lose new ones. Delete retained messages and sessions, or raise the limit"
                 );
             } else {
                 tracing::info!(

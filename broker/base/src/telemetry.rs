@@ -89,7 +89,7 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_limit_refusals_total", MetricKind::Counter, "Refusals of clients and of their actions by a limit, by its key in [limits]. Each has a line in the log, unless many others were logged a moment ago."),
     ("meridian_log_lines_dropped_total", MetricKind::Counter, "Log lines that were dropped, because standard error was blocked or could not be written."),
     ("meridian_malformed_packets_total", MetricKind::Counter, "Packets that violate the MQTT protocol."),
-    ("meridian_memory_short", MetricKind::Gauge, "1 if the process uses more than limits.max_memory, so that no more messages are retained or queued for offline clients; otherwise 0."),
+    ("meridian_memory_short", MetricKind::Gauge, "1 if the process uses more than limits.max_memory, so that no more messages are retained, and long queues of offline clients lose new ones; otherwise 0."),
     ("meridian_messages_dropped_total", MetricKind::Counter, "Dropped messages, by reason."),
     ("meridian_messages_received_total", MetricKind::Counter, "PUBLISH packets from clients, by QoS."),
     ("meridian_messages_redelivered_total", MetricKind::Counter, "Messages of shared subscriptions that were sent to another member, because the first one had disconnected."),

@@ -6,6 +6,7 @@
 mod check;
 mod losses;
 mod orphans;
+mod parking;
 mod queue;
 mod queue_view;
 mod ref_block;
@@ -404,6 +405,10 @@ impl StoredSessions {
                 self.timers.insert((due, client_id));
             }
         }
+    }
+
+    pub(crate) fn session_count(&self) -> usize {
+        self.by_client.len()
     }
 
     fn current(&mut self, client_id: &str, epoch: u64) -> Option<&mut StoredSession> {

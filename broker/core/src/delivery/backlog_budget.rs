@@ -1,18 +1,24 @@
-//! Keeps the references of all offline sessions within a part of the memory.
+//! Keeps the queues of all offline sessions within a part of the memory.
 //!
-//! `queues ─► **backlog budget** ─► offline_queue`. Without it, abandoned sessions would fill the
-//! memory, and then each offline session would lose its new events. With it, only the longest
-//! queues stop growing.
+//! `queues ─► **backlog budget** ─► offline_queue`. Only the longest queues stop growing, so that
+//! abandoned sessions cannot make the others lose. References always have a budget. Copies have
+//! one while memory is short, and each session has the same share of it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
+use meridian_shard::StoredSession;
 use parking_lot::Mutex;
 
 use crate::shards::Shard;
 
 /// `limits.max_memory` is divided by this.
 const MEMORY_PARTS: u64 = 8;
+/// The budget of the references is divided by this for that of the copies.
+const COPY_PARTS: u64 = 2;
+/// The memory of a copy apart from its message.
+pub(super) const COPY_OVERHEAD_BYTES: u64 = 512;
 /// Each shard that this node leads asks for a measurement, and one serves them all for this long.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(900);
 
@@ -22,6 +28,8 @@ pub(super) struct BacklogBudget {
     bytes_max: u64,
     measured: Mutex<Option<Instant>>,
     length_max: Mutex<Option<u64>>,
+    /// The bytes of copies that each session may have while memory is short.
+    share_bytes: AtomicU64,
 }
 
 impl BacklogBudget {
@@ -30,6 +38,7 @@ impl BacklogBudget {
             bytes_max: memory_bytes_max / MEMORY_PARTS,
             measured: Mutex::default(),
             length_max: Mutex::default(),
+            share_bytes: AtomicU64::new(0),
         }
     }
 
@@ -38,13 +47,27 @@ impl BacklogBudget {
         *self.length_max.lock()
     }
 
-    /// Renews [`BacklogBudget::length_max`] from the queues of all `homes`.
+    /// The bytes of further copies that `session` may get while memory is short.
+    pub(super) fn room_for_copies(&self, session: &StoredSession) -> u64 {
+        let used = session.queue_bytes + COPY_OVERHEAD_BYTES * session.queue.len() as u64;
+        self.share_bytes
+            .load(Ordering::Relaxed)
+            .saturating_sub(used)
+    }
+
+    /// Renews the limits from the queues of all `homes`.
     pub(super) fn measure(&self, homes: &[&Shard]) {
         let is_recent = |at| runtime::since(at) < MEASURE_INTERVAL;
         if self.measured.lock().is_some_and(is_recent) {
             return;
         }
         *self.measured.lock() = Some(runtime::now());
+        let sessions: usize = homes
+            .iter()
+            .map(|home| home.state.lock().session_count())
+            .sum();
+        let share = self.bytes_max / COPY_PARTS / sessions.max(1) as u64;
+        self.share_bytes.store(share, Ordering::Relaxed);
         let (mut lengths, mut bytes) = (Vec::new(), 0);
         for home in homes {
             for session in home

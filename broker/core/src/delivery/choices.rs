@@ -22,7 +22,7 @@ use super::items::{ItemContent, LoggedMessage, RefPolicy, SessionItem};
 use super::moving_groups::MovingGroups;
 use super::parts::place;
 use crate::router::{RoutedMessage, ShardIndex};
-use crate::session::{MessageSource, Recipient, Route, Subscriptions};
+use crate::session::{Division, MessageSource, Recipient, Route, Subscriptions};
 use crate::shards::{Shard, Shards};
 
 /// Maximum number of choices in one command.
@@ -143,11 +143,7 @@ impl MemberChooser<'_> {
                 let is_ref = is_ref(&message, policy);
                 for members in groups {
                     let part = parts.last_mut().expect("there is always a part");
-                    let waiting = moving.choice_behind_orphans(members[0].filter.as_str());
-                    match waiting.filter(|choice| is_ref && !self.is_past(choice, *offset)) {
-                        Some(choice) => part.add_waiting(choice, *offset),
-                        None => part.choose(self, members, &message, is_ref),
-                    }
+                    part.choose(self, moving, members, &message, is_ref);
                     if part.run.offsets.len() == CHOICES_MAX {
                         parts.push(NewChoices::default());
                     }
@@ -181,9 +177,9 @@ fn is_ref(message: &LoggedMessage<'_>, policy: RefPolicy) -> bool {
 #[derive(Default)]
 struct NewChoices {
     run: log::ChoiceRun,
-    /// The place in `run.members` of each subscription, by its address, and the QoS and the retain
-    /// flag of the message. The subscription is kept, so that no other one gets its address.
-    places: HashMap<(usize, u8, bool), (usize, Arc<Route>)>,
+    /// The place in `run.members` of each subscription, by its address, and what else its choices
+    /// differ in. The subscription is kept, so that no other one gets its address.
+    places: HashMap<(usize, u8, bool, Option<u64>), (usize, Arc<Route>)>,
     /// The messages for members that need no queue, each with the place of its member.
     live: Vec<(Offset, usize, Recipient, RoutedMessage)>,
 }
@@ -198,10 +194,12 @@ impl NewChoices {
         members.extend(known.is_none().then_some(choice));
     }
 
-    /// Chooses among the members whose home shards can still take the event.
+    /// Chooses among the members whose home shards can still take the event, unless the event has
+    /// to wait for older ones.
     fn choose(
         &mut self,
         chooser: &MemberChooser<'_>,
+        moving: &mut MovingGroups,
         mut members: Vec<Arc<Route>>,
         logged: &LoggedMessage<'_>,
         is_ref: bool,
@@ -209,9 +207,32 @@ impl NewChoices {
         let (offset, message) = (logged.offset, &logged.envelope);
         let subscriptions = &chooser.dispatch.subscriptions;
         let may_wait = is_ref && chooser.dispatch.offline_queue.keeps_all_refs();
+        let is_divided = is_ref && Division::covers(message);
         while !members.is_empty() {
-            let route = Arc::clone(subscriptions.choose(&members, message, offset.0, may_wait));
-            let at = self.place_of(chooser.shards, &route, message);
+            let division = is_divided
+                .then(|| subscriptions.division(&members, may_wait))
+                .flatten();
+            let route = division.as_ref().and_then(|it| it.member(message));
+            let route =
+                Arc::clone(route.unwrap_or_else(|| {
+                    subscriptions.choose(&members, message, offset.0, may_wait)
+                }));
+            let division = division.map(|it| it.id);
+            if let Some(division) = division {
+                moving.note_division(
+                    chooser.shards,
+                    subscriptions,
+                    chooser.source,
+                    &route,
+                    division,
+                );
+            }
+            let waiting = moving.choice_behind_orphans(route.filter.as_str());
+            if let Some(choice) = waiting.filter(|it| is_ref && !chooser.is_past(it, offset)) {
+                return self.add_waiting(choice, offset);
+            }
+            let of_ref = is_ref.then(|| division.unwrap_or(0));
+            let at = self.place_of(chooser.shards, &route, message, of_ref);
             let member = &self.run.members[at];
             if is_queued(member) && chooser.is_past(member, offset) {
                 members.retain(|other| !Arc::ptr_eq(&other.session, &route.session));
@@ -228,9 +249,21 @@ impl NewChoices {
         }
     }
 
-    /// The place of a member in the run, which gets it if it is new.
-    fn place_of(&mut self, shards: &Shards, route: &Arc<Route>, message: &RoutedMessage) -> usize {
-        let key = (Arc::as_ptr(route).addr(), message.qos as u8, message.retain);
+    /// The place of a member in the run, which gets it if it is new. `division` is `None` for a
+    /// copy.
+    fn place_of(
+        &mut self,
+        shards: &Shards,
+        route: &Arc<Route>,
+        message: &RoutedMessage,
+        division: Option<u64>,
+    ) -> usize {
+        let key = (
+            Arc::as_ptr(route).addr(),
+            message.qos as u8,
+            message.retain,
+            division,
+        );
         let add = || {
             let to = Recipient::member(route, message);
             let known_at = to.session.home;
@@ -245,6 +278,8 @@ impl NewChoices {
                 qos: to.qos as u32,
                 retain: to.retain,
                 subscription_ids: to.subscription_ids,
+                is_ref: division.is_some(),
+                division: division.unwrap_or(0),
             });
             (self.run.members.len() - 1, Arc::clone(route))
         };
@@ -290,31 +325,26 @@ pub(super) fn items(
     let item = |choice: Arc<log::Choice>| {
         let is_below = |group: TopicFilter| group.pattern().starts_with(PROTOBUF);
         let protobuf = choice.group.contains(PROTOBUF) && choice.group.parse().is_ok_and(is_below);
-        let envelope = match &event.body {
-            Some(log::event::Body::Returned(queued)) => {
-                RoutedMessage::from_message(queued.message.as_ref()?)
-            }
-            _ => RoutedMessage::envelope(event, protobuf),
-        }?;
-        let message = LoggedMessage {
-            source: &source.name,
-            offset,
-            event,
-            envelope,
-        };
-        let content = if is_ref(&message, policy) {
+        let content = if choice.is_ref && policy.is_on {
             let kind = log::RefKind {
                 source: source.name.clone(),
                 protobuf,
                 retain: choice.retain,
                 subscription_ids: choice.subscription_ids.clone(),
                 group: choice.group.clone(),
-                needs_match: false,
+                division: choice.division,
+                ..Default::default()
             };
             ItemContent::Ref(EventRef::new(Arc::new(kind), offset, event))
         } else {
+            let message = match &event.body {
+                Some(log::event::Body::Returned(queued)) => {
+                    RoutedMessage::from_message(queued.message.as_ref()?)
+                }
+                _ => subscriptions.message_of(event, protobuf),
+            }?;
             ItemContent::Copy(Box::new(log::QueuedMessage {
-                message: Some(message.whole(subscriptions).to_message()),
+                message: Some(message.to_message()),
                 qos: choice.qos,
                 retain: choice.retain,
                 subscription_ids: choice.subscription_ids.clone(),

@@ -7,7 +7,8 @@
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
 //! - `items` decides whether a queue gets a copy of a message, or a reference to its event.
 //! - `queue_upkeep` runs the leader's work on references: `ref_expiry` with its `lag_alarm`,
-//!   `orphans` and `absent_members`. `moving_groups` keeps new events behind the orphans.
+//!   `orphans` with `recalls`, and `absent_members`. `moving_groups` keeps new events behind the
+//!   orphans.
 //! - `replay` reads past events for a subscription.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
@@ -30,6 +31,7 @@ mod orphans;
 mod parts;
 mod purge;
 mod queue_upkeep;
+mod recalls;
 mod redelivery;
 mod ref_expiry;
 mod replay;
@@ -45,5 +47,5 @@ pub use offline_queue::OfflineQueueLimit;
 pub use purge::run as run_purge;
 pub(crate) use queue_upkeep::QueueUpkeep;
 pub use redelivery::{RedeliveryQueue, ReturnedMessage, run as run_redeliveries};
-pub use replay::{ReplayPage, ReplayReader, ReplayRefusal, ReplayStart};
+pub use replay::{ReplayPage, ReplayReader, ReplayRefusal, ReplayStart, add_new_shards};
 pub use routes::SessionRoutes;

@@ -1,4 +1,4 @@
-//! Finds the shared subscriptions whose new events must wait behind `orphans`.
+//! Finds the shared subscriptions whose new events must wait behind `orphans`, or for `recalls`.
 //!
 //! `orphans, earlier choices ─► **moving groups** ─► choices`.
 
@@ -10,12 +10,15 @@ use meridian_mqtt::packet::QoS;
 use meridian_shard::{Offset, StoredSession, log};
 
 use super::homes::{CATCH_UP_POLL_INTERVAL, Home, subscribed_homes};
+use super::recalls::{divided_kinds, is_outdated};
 use crate::router::ShardIndex;
-use crate::session::Subscriptions;
+use crate::session::{Route, Subscriptions};
 use crate::shards::{Shard, Shards};
 
 /// Maximum wait of new events for the end of a move. Those of other subscribers wait with them.
 const MOVE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Groups whose last division is remembered. Forgetting one costs only a longer search.
+const DIVISIONS_MAX: usize = 1024;
 
 /// The groups with orphans of one source.
 #[derive(Default)]
@@ -25,6 +28,14 @@ pub(super) struct MovingGroups {
     /// The members whose homes lack events that were chosen for them, with the last such event.
     /// These events become orphans if the member has left by then.
     chosen: BTreeMap<ChosenMember, Offset>,
+    /// By group: the division of its last event.
+    divisions: BTreeMap<String, LastDivision>,
+}
+
+struct LastDivision {
+    id: u64,
+    /// The home of a member that was chosen by it in this round.
+    home: Option<ShardIndex>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +44,7 @@ struct ChosenMember {
     session_epoch: u64,
     client_id: String,
     group: String,
+    division: u64,
 }
 
 impl ChosenMember {
@@ -47,6 +59,12 @@ impl MovingGroups {
     /// Forgets the groups of the last round, and the choices that have reached their homes.
     pub(super) fn begin_round(&mut self, homes: &BTreeMap<ShardIndex, Home>) {
         self.groups.clear();
+        if self.divisions.len() > DIVISIONS_MAX {
+            self.divisions.clear();
+        }
+        self.divisions
+            .values_mut()
+            .for_each(|last| last.home = None);
         let lacks = |home, last| homes.get(&home).is_some_and(|at| at.handed <= last);
         self.chosen.retain(|member, last| lacks(member.home, *last));
     }
@@ -58,9 +76,65 @@ impl MovingGroups {
             session_epoch: choice.session_epoch,
             client_id: choice.client_id.clone(),
             group: choice.group.clone(),
+            division: choice.division,
         };
         let known = self.chosen.entry(member).or_insert(last);
         *known = last.max(*known);
+    }
+
+    /// Notes that `division` gives an event to `member`. Adds its group if unacknowledged events
+    /// were divided in another way, because another member may have some of the same device.
+    pub(super) fn note_division(
+        &mut self,
+        shards: &Shards,
+        subscriptions: &Subscriptions,
+        source: &Shard,
+        member: &Route,
+        division: u64,
+    ) {
+        let group = member.filter.as_str();
+        let last = self.divisions.get(group);
+        let is_same = last.is_some_and(|last| last.id == division);
+        let in_round = last.and_then(|last| last.home);
+        if is_same && in_round.is_some() || self.groups.contains_key(group) {
+            return;
+        }
+        let on_its_way = || {
+            let mut chosen = self.chosen.keys();
+            Some(
+                chosen
+                    .find(|it| it.group == group && ![0, division].contains(&it.division))?
+                    .home,
+            )
+        };
+        // All references of a queue have the same division, so the first one is enough.
+        let has_other = |session: &StoredSession| {
+            let first = divided_kinds(session, &source.name, group).next();
+            first.is_some_and(|kind| is_outdated(kind, division)) && session.has_subscription(group)
+        };
+        let in_queue = || {
+            if is_same {
+                return subscriptions.members(&member.filter).iter().find_map(|it| {
+                    let home = it.session.home?.shard;
+                    let state = shards.get(home).state.lock();
+                    has_other(state.session(&it.session.client_id)?).then_some(home)
+                });
+            }
+            // A member that has just left is no longer among the subscriptions.
+            let mut homes = subscribed_homes(shards, subscriptions).into_iter();
+            Some(
+                homes
+                    .find(|home| home.state.lock().log_readers().any(has_other))?
+                    .index,
+            )
+        };
+        if let Some(home) = in_round.or_else(on_its_way).or_else(in_queue) {
+            self.groups.insert(group.to_owned(), home);
+        } else {
+            let home = member.session.home.map(|home| home.shard);
+            self.divisions
+                .insert(group.to_owned(), LastDivision { id: division, home });
+        }
     }
 
     /// Adds the groups that have orphans, or will. Returns whether one of them is new.
@@ -114,6 +188,7 @@ impl MovingGroups {
             // No session has this epoch, so the home takes the member for one that has ended.
             session_epoch: u64::MAX,
             qos: QoS::AtLeastOnce as u32,
+            is_ref: true,
             ..Default::default()
         })
     }

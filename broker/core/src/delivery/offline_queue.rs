@@ -1,5 +1,5 @@
-//! Limits the queues of offline clients to `limits.max_queued` messages, and stops their growth
-//! while memory is short.
+//! Limits the queues of offline clients to `limits.max_queued` messages, and to their share of
+//! the `backlog_budget` while memory is short.
 //!
 //! `events ─► handover ─► **offline_queue** ─► Enqueue`.
 //!
@@ -19,7 +19,7 @@ use meridian_base::memory::Memory;
 use meridian_shard::{Offset, ShardState, StoredSession, log};
 use parking_lot::Mutex;
 
-use super::backlog_budget::BacklogBudget;
+use super::backlog_budget::{BacklogBudget, COPY_OVERHEAD_BYTES};
 use super::items::{ItemContent, RefPolicy, SessionItem};
 use super::parts::place_of;
 use crate::limits::DefaultLimit;
@@ -59,9 +59,20 @@ struct QueueUsage {
     taken: u64,
     /// Whether the queue was already searched for expired messages.
     is_searched: bool,
+    /// The bytes of further copies that the queue may get while memory is short.
+    share_bytes: u64,
 }
 
 impl QueueUsage {
+    /// Returns false if the share has no room for the copy `item`.
+    fn take_share(&mut self, item: &SessionItem) -> bool {
+        let left = self
+            .share_bytes
+            .checked_sub(item.bytes() as u64 + COPY_OVERHEAD_BYTES);
+        self.share_bytes = left.unwrap_or(self.share_bytes);
+        left.is_some()
+    }
+
     fn is_full(&self, messages_max: u64) -> bool {
         self.queued + self.taken >= messages_max
     }
@@ -123,14 +134,12 @@ impl OfflineQueueLimit {
 
     /// The value of [`log::Enqueue::offline_max`].
     pub(super) fn refs_max(&self) -> Option<u64> {
+        let given = self.limits_refs.then_some(self.messages_max);
+        let of_budget = self.budget.length_max();
         match self.memory.is_short() {
-            true => Some(0),
-            false if self.limits_refs => Some(self.messages_max),
-            // The budget never allows fewer references than a queue may have copies.
-            false => self
-                .budget
-                .length_max()
-                .map(|max| max.max(self.messages_max)),
+            true => given.into_iter().chain(of_budget).min(),
+            // The budget allows as many references as a queue may have copies.
+            false => given.or(of_budget.map(|max| max.max(self.messages_max))),
         }
     }
 
@@ -165,6 +174,14 @@ impl OfflineQueueLimit {
         }
     }
 
+    /// The messages of a queue that count for its limit.
+    fn counted(&self, session: &StoredSession) -> u64 {
+        match self.limits_refs {
+            true => session.queue_len(),
+            false => session.queue.len() as u64,
+        }
+    }
+
     /// Returns whether any message for an offline client is left, and the expired messages of full
     /// queues, which are removed to make room [MQTT-3.3.2-5].
     fn leave_out(
@@ -193,16 +210,13 @@ impl OfflineQueueLimit {
             let Some(session) = session.filter(is_offline) else {
                 return true;
             };
-            let queued = match self.limits_refs {
-                true => session.queue_len(),
-                false => session.queue.len() as u64,
-            };
             let room = rooms
                 .entry(client_id.clone())
                 .or_insert_with(|| QueueUsage {
-                    queued: queued + coming(&under_way, state, home, client_id),
+                    queued: self.counted(session) + coming(&under_way, state, home, client_id),
                     taken: 0,
                     is_searched: false,
+                    share_bytes: self.budget.room_for_copies(session),
                 });
             if room.is_full(self.messages_max) && !room.is_searched {
                 room.is_searched = true;
@@ -217,7 +231,8 @@ impl OfflineQueueLimit {
                     });
                 }
             }
-            let fits = !room.is_full(self.messages_max) && !is_short;
+            let fits =
+                !room.is_full(self.messages_max) && (!is_short || is_ref || room.take_share(item));
             room.taken += u64::from(fits);
             if !fits && item.loss.is_some() {
                 item.content = ItemContent::LeftOut {

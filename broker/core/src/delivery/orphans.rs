@@ -1,4 +1,4 @@
-//! Gives the references of a member that has left a shared subscription to the other members.
+//! Gives the references that members of a shared subscription have left behind to new members.
 //!
 //! `orphans in the home shards ─► **orphans** ─► queues`, on the leader of the events' shard.
 //!
@@ -18,9 +18,10 @@ use tokio::sync::oneshot;
 
 use super::dispatch::Dispatch;
 use super::homes::{RETRY_DELAY, may_have_sessions, subscribed_homes};
-use super::items::{LoggedMessage, SessionItem, pack};
+use super::items::{ItemContent, LoggedMessage, SessionItem, pack};
+use super::recalls::Recalls;
 use crate::router::{RoutedMessage, ShardIndex};
-use crate::session::{Recipient, Route, Subscriptions};
+use crate::session::{Division, Recipient, Route, Subscriptions};
 use crate::shards::{Proposal, Shard, Shards, Waiter};
 
 /// Orphans of one step, and the size of their events. A step must take more than a round of the
@@ -29,19 +30,62 @@ const STEP_MAX: usize = 8192;
 const STEP_BYTES_MAX: u64 = 8 << 20;
 /// Maximum wait for the replica of a home to become current.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause while all orphans wait for recalls.
+const RECALL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Moves the orphans of `source` for ever.
 pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
     let mut orphaned = dispatch.subscriptions.orphaned.subscribe();
+    let mut recalls = Recalls::default();
     loop {
         orphaned.mark_unchanged();
-        let orphans = oldest(shards, dispatch, source);
-        if orphans.is_empty() {
+        let homes = subscribed_homes(shards, &dispatch.subscriptions);
+        let groups = groups_with_orphans(&homes, source);
+        if groups.is_empty() {
+            recalls = Recalls::default();
             let _never_closed = orphaned.changed().await;
-        } else if !move_orphans(shards, dispatch, source, orphans).await {
+            continue;
+        }
+        if !knows_members(shards, dispatch, &groups).await {
+            runtime::sleep(RETRY_DELAY).await;
+            continue;
+        }
+        // Read before the members: a home must recognise a choice that is older than a departure.
+        let revisions = dispatch.subscriptions.homes();
+        let members: MembersByGroup = groups
+            .iter()
+            .map(|it| (it.clone(), members_of(&dispatch.subscriptions, it)))
+            .collect();
+        let step = OrphanStep::new(dispatch, &members, revisions);
+        let divisions = step
+            .divisions
+            .iter()
+            .map(|(group, it)| (*group, it.id))
+            .collect();
+        recalls.advance(source, &homes, divisions).await;
+        let orphans = oldest(&homes, source, |group| {
+            groups.contains(group) && !recalls.holds(group)
+        });
+        if orphans.is_empty() {
+            runtime::sleep(RECALL_POLL_INTERVAL).await;
+        } else if !move_orphans(shards, step, source, orphans).await {
             runtime::sleep(RETRY_DELAY).await;
         }
     }
+}
+
+type MembersByGroup = BTreeMap<String, Vec<Arc<Route>>>;
+
+fn groups_with_orphans(homes: &[&Shard], source: &Shard) -> BTreeSet<String> {
+    let mut groups = BTreeSet::new();
+    for home in homes {
+        for kind in home.state.lock().orphans().kinds_of(&source.name) {
+            if !groups.contains(&kind.group) {
+                groups.insert(kind.group.clone());
+            }
+        }
+    }
+    groups
 }
 
 struct Orphan {
@@ -50,10 +94,14 @@ struct Orphan {
     event: EventRef,
 }
 
-fn oldest(shards: &Shards, dispatch: &Dispatch, source: &Shard) -> Vec<Orphan> {
+fn oldest(homes: &[&Shard], source: &Shard, may_move: impl Fn(&str) -> bool) -> Vec<Orphan> {
     let mut orphans = Vec::new();
-    for home in subscribed_homes(shards, &dispatch.subscriptions) {
-        let oldest = home.state.lock().orphans().oldest(&source.name, STEP_MAX);
+    for home in homes {
+        let oldest = home
+            .state
+            .lock()
+            .orphans()
+            .oldest_where(&source.name, STEP_MAX, |_, kind| may_move(&kind.group));
         let home = home.index;
         orphans.extend(
             oldest
@@ -69,13 +117,11 @@ fn oldest(shards: &Shards, dispatch: &Dispatch, source: &Shard) -> Vec<Orphan> {
 /// Moves the first of `orphans`. Returns false if that has to be tried again.
 async fn move_orphans(
     shards: &Shards,
-    dispatch: &Dispatch,
+    mut step: OrphanStep<'_>,
     source: &Shard,
     orphans: Vec<Orphan>,
 ) -> bool {
-    if !knows_members(shards, dispatch, &orphans).await {
-        return false;
-    }
+    let dispatch = step.dispatch;
     let offsets = orphans.iter().map(|orphan| orphan.event.offset.0).collect();
     let events = match shards.events_at(source, offsets, STEP_BYTES_MAX).await {
         Ok(events) => events,
@@ -84,13 +130,8 @@ async fn move_orphans(
             return false;
         }
     };
-    // Read before the members: a home must recognise a choice that is older than a departure.
-    let revisions = dispatch.subscriptions.homes();
-    let mut step = OrphanStep {
-        dispatch,
-        members: BTreeMap::new(),
-        items: BTreeMap::new(),
-    };
+    // A recall must not cost events for which the queues had room.
+    let is_recall = orphans.iter().any(|orphan| orphan.event.kind.recalled);
     let mut done: BTreeMap<ShardIndex, log::Reassign> = BTreeMap::new();
     for (orphan, (_, event)) in orphans.iter().zip(events) {
         match event.filter(|event| orphan.event.means(event)) {
@@ -102,9 +143,9 @@ async fn move_orphans(
     let additions = step.items.into_iter().map(|(home, items)| {
         let reassign = log::Reassign {
             items: pack(items),
-            revision: revisions.get(&home).copied().unwrap_or(0),
-            offline_max: dispatch.offline_queue.refs_max(),
-            done: Vec::new(),
+            revision: step.revisions.get(&home).copied().unwrap_or(0),
+            offline_max: dispatch.offline_queue.refs_max().filter(|_| !is_recall),
+            ..Default::default()
         };
         (home, reassign)
     });
@@ -146,8 +187,7 @@ fn members_of(subscriptions: &Subscriptions, group: &str) -> Vec<Arc<Route>> {
 
 /// Whether this node can trust its view of the members. Orphans of a group without members are
 /// dropped, so it must not have missed one that has joined in another home.
-async fn knows_members(shards: &Shards, dispatch: &Dispatch, orphans: &[Orphan]) -> bool {
-    let groups: BTreeSet<&str> = orphans.iter().map(|it| &*it.event.kind.group).collect();
+async fn knows_members(shards: &Shards, dispatch: &Dispatch, groups: &BTreeSet<String>) -> bool {
     if groups
         .iter()
         .all(|group| !members_of(&dispatch.subscriptions, group).is_empty())
@@ -163,28 +203,56 @@ async fn knows_members(shards: &Shards, dispatch: &Dispatch, orphans: &[Orphan])
 struct OrphanStep<'a> {
     dispatch: &'a Dispatch,
     /// By group, so that the events of one step meet the same members.
-    members: BTreeMap<&'a str, Vec<Arc<Route>>>,
+    members: &'a MembersByGroup,
+    divisions: BTreeMap<&'a str, Division<'a>>,
+    /// By home: the revision of its subscriptions before the members were read.
+    revisions: BTreeMap<ShardIndex, u64>,
     items: BTreeMap<ShardIndex, Vec<SessionItem>>,
 }
 
 impl<'a> OrphanStep<'a> {
-    fn choose(&mut self, orphan: &'a EventRef, event: &log::Event) {
+    fn new(
+        dispatch: &'a Dispatch,
+        members: &'a MembersByGroup,
+        revisions: BTreeMap<ShardIndex, u64>,
+    ) -> Self {
+        let may_wait = dispatch.offline_queue.keeps_all_refs();
+        let divisions = members.iter().filter_map(|(group, members)| {
+            Some((
+                group.as_str(),
+                dispatch.subscriptions.division(members, may_wait)?,
+            ))
+        });
+        OrphanStep {
+            dispatch,
+            members,
+            divisions: divisions.collect(),
+            revisions,
+            items: BTreeMap::new(),
+        }
+    }
+
+    fn choose(&mut self, orphan: &EventRef, event: &log::Event) {
         let (kind, subscriptions) = (&orphan.kind, &self.dispatch.subscriptions);
         // An erased event has no message.
         let Some(envelope) = RoutedMessage::envelope(event, kind.protobuf) else {
             return;
         };
-        let members = self
-            .members
-            .entry(&kind.group)
-            .or_insert_with(|| members_of(subscriptions, &kind.group));
+        let members = &self.members[&kind.group];
         if members.is_empty() {
             return metrics::counter!("meridian_messages_dropped_total", "reason" => "no_member")
                 .increment(1);
         }
         metrics::counter!("meridian_messages_redelivered_total").increment(1);
         let may_wait = self.dispatch.offline_queue.keeps_all_refs();
-        let member = subscriptions.choose(members, &envelope, orphan.offset.0, may_wait);
+        let division = self.divisions.get(&*kind.group);
+        let by_device = division.and_then(|it| Some((it.member(&envelope)?, it.id)));
+        let (member, division) = by_device.unwrap_or_else(|| {
+            (
+                subscriptions.choose(members, &envelope, orphan.offset.0, may_wait),
+                0,
+            )
+        });
         let to = Recipient::member(member, &envelope);
         let message = LoggedMessage {
             source: &kind.source,
@@ -194,7 +262,10 @@ impl<'a> OrphanStep<'a> {
         };
         match to.session.home.filter(|_| to.qos > QoS::AtMostOnce) {
             Some(home) => {
-                let item = message.item(&to, home.epoch.0, true, subscriptions);
+                let mut item = message.item(&to, home.epoch.0, true, subscriptions);
+                if let ItemContent::Ref(event) = &mut item.content {
+                    Arc::make_mut(&mut event.kind).division = division;
+                }
                 self.items.entry(home.shard).or_default().push(item);
             }
             None => self

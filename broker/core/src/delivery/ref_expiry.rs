@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use meridian_base::runtime;
-use meridian_shard::{EventRef, Reply, log, message_bytes};
+use meridian_shard::{EventRef, Offset, Reply, log, message_bytes};
 
+use super::backlog_budget::COPY_OVERHEAD_BYTES;
 use super::dispatch::Dispatch;
 use super::homes::subscribed_homes;
 use super::lag_alarm::LagAlarm;
@@ -43,12 +44,14 @@ pub(super) async fn run(
         bounds: SessionBounds::default(),
     };
     loop {
+        dispatch
+            .offline_queue
+            .budget
+            .measure(&subscribed_homes(shards, &dispatch.subscriptions));
         runtime::sleep(POLL_INTERVAL).await;
         let Some(now_ms) = source.leader.now_ms() else {
             continue;
         };
-        let homes = subscribed_homes(shards, &dispatch.subscriptions);
-        dispatch.offline_queue.budget.measure(&homes);
         let Some(oldest) = expiry.hold_log() else {
             alarm.report(&source.name, &[], &[]);
             continue;
@@ -104,6 +107,11 @@ impl RefExpiry<'_> {
             note(state.orphans().oldest_offset(name));
             for session in state.log_readers() {
                 note(session.oldest_offset(name));
+                note(
+                    session
+                        .awaits_shard(name, self.source.index.0.into())
+                        .then_some(Offset(0)),
+                );
                 held = (session.refs.oldest_offset(name)).map_or(held, |it| held.min(it.0));
             }
         }
@@ -144,6 +152,7 @@ impl RefExpiry<'_> {
         self.hold_log();
     }
 
+    /// The length up to which a queue gets copies although the log could keep its events.
     fn copies_max(&self) -> u64 {
         match self.dispatch.memory.is_short() {
             true => 0,
@@ -180,7 +189,15 @@ impl RefExpiry<'_> {
             false => bounds.lost_below,
         };
         let oldest = (session.refs.oldest_offset(name)).filter(|it| it.0 < copy_below)?;
-        let room = self.copies_max().saturating_sub(session.queue.len() as u64);
+        let offline_queue = &self.dispatch.offline_queue;
+        let mut room = offline_queue
+            .messages_max()
+            .saturating_sub(session.queue.len() as u64);
+        let mut room_bytes = (state.settings().queue_bytes_max).saturating_sub(session.queue_bytes);
+        if self.dispatch.memory.is_short() {
+            let share = offline_queue.budget.room_for_copies(session);
+            (room, room_bytes) = (room.min(share / COPY_OVERHEAD_BYTES), room_bytes.min(share));
+        }
         let mut copied = session.refs.oldest(name, room.min(COPIES_MAX) as usize);
         copied.retain(|(_, event)| event.offset.0 < copy_below);
         let is_losing = oldest.0 < bounds.lost_below;
@@ -192,7 +209,6 @@ impl RefExpiry<'_> {
             erasures: state.erasures(),
             ..Default::default()
         };
-        let room_bytes = (state.settings().queue_bytes_max).saturating_sub(session.queue_bytes);
         Some(ExpiryPlan {
             command,
             copied,

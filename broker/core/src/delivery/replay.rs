@@ -2,8 +2,10 @@
 //!
 //! `SUBSCRIBE ─► **start** ─► offsets ─► **reader** ─► pages ─► the connection`.
 
+mod new_shards;
 mod reader;
 mod start;
 
+pub use new_shards::add_new_shards;
 pub use reader::{ReplayPage, ReplayReader};
 pub use start::{ReplayRefusal, ReplayStart};

@@ -330,11 +330,15 @@ impl SessionRoutes {
             [shard] => Reach::One(shard),
             _ => Reach::Many(shards),
         };
-        let route = Route::new(Arc::clone(handle), filter.clone(), options, &reach);
+        let route = Route::new(Arc::clone(handle), filter.clone(), options, &reach).in_map(&map);
+        let is_replayed = subscription.since.values().any(|since| *since == u64::MAX);
         for of in reach.shards() {
-            // A shard that was created after the subscription is followed from its beginning.
-            let since = subscription.since.get(&map.names()[of.at()]);
-            route.place(*of, Offset(since.copied().unwrap_or(0)));
+            // A shard that was created after the subscription is followed from its beginning, by
+            // the replay if there is one.
+            match subscription.since.get(&map.names()[of.at()]) {
+                None if is_replayed && of.at() >= map.founding() => {}
+                since => route.place(*of, Offset(since.copied().unwrap_or(0))),
+            }
         }
         self.dispatch.subscriptions.insert(Arc::new(route));
     }

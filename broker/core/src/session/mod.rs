@@ -22,7 +22,7 @@ pub use mailbox::{
 };
 pub use registry::{PerUser, Registry, SessionQuota};
 pub use route::{MessageSource, Route, RouteOptions};
-pub use shared::{SharedStrategy, has_device};
+pub use shared::{Division, SharedStrategy, has_device};
 pub use shared_delivery::SharedDelivery;
 pub use subscriptions::{Audience, Recipient, Subscriptions};
 

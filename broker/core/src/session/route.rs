@@ -8,7 +8,7 @@ use meridian_shard::Offset;
 
 use super::mailbox::SessionHandle;
 use crate::offset::SharedOffset;
-use crate::router::{Reach, ShardIndex};
+use crate::router::{Reach, ShardIndex, ShardMap};
 
 /// The options of a subscription (5.0 §3.8.3.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct Route {
     /// The subscription options.
     pub options: RouteOptions,
     since: Since,
+    /// The first shard that was added to the running cluster; see [`Route::awaits`].
+    first_added: ShardIndex,
 }
 
 /// For each shard, the first offset from which events match; `None` while the subscription is not
@@ -66,6 +68,41 @@ impl Route {
             filter,
             options,
             since,
+            first_added: ShardIndex(u16::MAX),
+        }
+    }
+
+    /// Lets the subscription tell the added shards of `map` from those of the cluster's start.
+    #[must_use]
+    pub fn in_map(self, map: &ShardMap) -> Self {
+        let first_added = ShardIndex(u16::try_from(map.founding()).unwrap_or(u16::MAX));
+        Route {
+            first_added,
+            ..self
+        }
+    }
+
+    /// Whether `shard` was added during the replay of this subscription, which has not met it yet.
+    /// Its events must not match, because they would overtake the past of their topics.
+    pub(crate) fn awaits(&self, shard: ShardIndex) -> bool {
+        shard >= self.first_added
+            && self.placed().any(|(_, since)| since.is_none())
+            && self.placed().all(|(of, _)| of != shard)
+    }
+
+    /// The same subscription with further shards, in which it is not in place.
+    pub(crate) fn with_shards(&self, added: &[ShardIndex]) -> Self {
+        let all = self
+            .placed()
+            .chain(added.iter().map(|shard| (*shard, None)));
+        Route {
+            session: Arc::clone(&self.session),
+            filter: self.filter.clone(),
+            since: Since::Many(
+                all.map(|(shard, since)| (shard, SharedOffset::new(since)))
+                    .collect(),
+            ),
+            ..*self
         }
     }
 
@@ -81,7 +118,8 @@ impl Route {
             let mut placed = old.placed();
             let first = placed.find(|(of, _)| *of == shard);
             // A shard that was created after `old` is followed from its beginning.
-            since.store(first.map_or(Some(Offset(0)), |(_, first)| first));
+            let of_later = (!old.awaits(shard)).then_some(Offset(0));
+            since.store(first.map_or(of_later, |(_, first)| first));
         }
         true
     }
@@ -115,8 +153,8 @@ impl Route {
                 let mut placed = self.placed();
                 match placed.find(|(of, _)| *of == shard) {
                     Some((_, since)) => since.is_some_and(|since| offset >= since),
-                    // The shard was created after the subscription, so all its events match.
-                    None => true,
+                    // The shard was created after the subscription.
+                    None => !self.awaits(shard),
                 }
             }
         }

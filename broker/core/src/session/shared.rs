@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::PROTOBUF;
 
 use super::route::Route;
@@ -47,20 +48,63 @@ impl SharedStrategy {
             SharedStrategy::Sticky { roots } => Some(device_of(message.topic.as_str(), roots)),
         };
         let may_wait = may_wait && device.is_some() && *self == SharedStrategy::Devices;
-        let is_present = |route: &&Arc<Route>| {
-            may_wait && route.is_queued(message.qos) && !route.session.is_away()
-                || route.session.is_connected()
-        };
-        let mut candidates: Vec<&Arc<Route>> = members.iter().filter(is_present).collect();
-        if candidates.is_empty() {
-            candidates = members.iter().collect();
-        }
+        let candidates = candidates(members, may_wait);
         let ids = candidates.iter().map(|route| &*route.session.client_id);
         let at = match device {
             None => spread(turn, candidates.len()),
             Some(device) => highest(device, ids),
         };
         candidates[at]
+    }
+}
+
+/// The members that get messages now: the present ones, or all if none is present.
+fn candidates(members: &[Arc<Route>], may_wait: bool) -> Vec<&Arc<Route>> {
+    let is_present = |route: &&Arc<Route>| {
+        may_wait && route.is_queued(QoS::AtLeastOnce) && !route.session.is_away()
+            || route.session.is_connected()
+    };
+    let mut candidates: Vec<&Arc<Route>> = members.iter().filter(is_present).collect();
+    if candidates.is_empty() {
+        candidates.extend(members);
+    }
+    candidates
+}
+
+/// The members among which a group divides its devices at one moment. References with the same
+/// division have the events of a device in one queue.
+#[derive(Debug)]
+pub struct Division<'a> {
+    members: Vec<&'a Arc<Route>>,
+    /// See [`meridian_shard::log::Choice::division`].
+    pub(crate) id: u64,
+}
+
+impl<'a> Division<'a> {
+    /// `None` if one of the members has no queue: it would lose most of a backlog.
+    pub(super) fn among(members: &'a [Arc<Route>], may_wait: bool) -> Option<Self> {
+        let members = candidates(members, may_wait);
+        let has_queue =
+            |it: &&Arc<Route>| it.session.home.is_some() && it.options.qos > QoS::AtMostOnce;
+        let hashes = members
+            .iter()
+            .map(|it| hash(&[it.session.client_id.as_bytes()]));
+        let id = hashes.reduce(u64::wrapping_add)?.max(1);
+        members
+            .iter()
+            .all(has_queue)
+            .then_some(Division { members, id })
+    }
+
+    /// Whether `message` is an event of a device.
+    pub(crate) fn covers(message: &RoutedMessage) -> bool {
+        device_of_event(message.topic.as_str()).is_some()
+    }
+
+    /// The member with the device of `message`, if that is an event of one.
+    pub(crate) fn member(&self, message: &RoutedMessage) -> Option<&'a Arc<Route>> {
+        let ids = self.members.iter().map(|route| &*route.session.client_id);
+        Some(self.members[highest(device_of_event(message.topic.as_str())?, ids)])
     }
 }
 

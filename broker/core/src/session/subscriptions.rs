@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use super::levels::SubscribedLevels;
 use super::mailbox::SessionHandle;
 use super::route::{MessageSource, Route, RouteOptions};
-use super::shared::SharedStrategy;
+use super::shared::{Division, SharedStrategy};
 use crate::router::{
     RoutedMessage, ShardIndex, alert_topic, correction_topic, figures_topic, position_topic, topic,
 };
@@ -109,7 +109,7 @@ impl Recipient {
             retain: self.retain,
             subscription_ids: self.subscription_ids.clone(),
             group: self.groups.iter().map(TopicFilter::as_str).collect(),
-            needs_match: false,
+            ..Default::default()
         }
     }
 
@@ -139,8 +139,9 @@ impl Recipient {
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     tree: RwLock<TopicTree<RouteKey, Arc<Route>>>,
-    /// Number of subscriptions whose messages go through a replicated queue.
-    queued: AtomicUsize,
+    /// Number of subscriptions whose messages go through a replicated queue: of those that are not
+    /// shared, and of the shared ones.
+    queued: [AtomicUsize; 2],
     /// Number of subscriptions with a share name.
     sharing: AtomicUsize,
     /// The shared subscriptions that may divide devices, each with the number of its members.
@@ -173,8 +174,8 @@ impl Subscriptions {
     /// was one.
     pub fn insert(&self, route: Arc<Route>) -> bool {
         let queued = usize::from(route.is_queued(QoS::ExactlyOnce));
-        self.queued.fetch_add(queued, Ordering::Release);
         let sharing = usize::from(route.filter.share().is_some());
+        self.queued[sharing].fetch_add(queued, Ordering::Release);
         self.sharing.fetch_add(sharing, Ordering::Release);
         self.levels.add(&route.filter);
         if self.divides_devices(&route.filter) {
@@ -206,8 +207,8 @@ impl Subscriptions {
     fn went(&self, old: Option<&Route>) {
         let Some(old) = old else { return };
         let queued = usize::from(old.is_queued(QoS::ExactlyOnce));
-        self.queued.fetch_sub(queued, Ordering::Release);
         let sharing = usize::from(old.filter.share().is_some());
+        self.queued[sharing].fetch_sub(queued, Ordering::Release);
         self.sharing.fetch_sub(sharing, Ordering::Release);
         self.levels.remove(&old.filter);
         let mut groups = self.device_groups.lock();
@@ -265,10 +266,10 @@ impl Subscriptions {
         }
     }
 
-    /// Whether any subscription uses a replicated queue.
+    /// Whether any subscription that is not shared uses a replicated queue.
     #[must_use]
     pub fn any_queued(&self) -> bool {
-        self.queued.load(Ordering::Acquire) > 0
+        self.queued[0].load(Ordering::Acquire) > 0
     }
 
     /// Whether there is any shared subscription.
@@ -349,7 +350,8 @@ impl Subscriptions {
     /// Whether a message must go into the log because a replicated queue needs it.
     #[must_use]
     pub fn wants_queued(&self, message: &RoutedMessage) -> bool {
-        if message.qos == QoS::AtMostOnce || !self.any_queued() {
+        let is_zero = |count: &AtomicUsize| count.load(Ordering::Acquire) == 0;
+        if message.qos == QoS::AtMostOnce || self.queued.iter().all(is_zero) {
             return false;
         }
         let mut wanted = false;
@@ -488,6 +490,16 @@ impl Subscriptions {
         may_wait: bool,
     ) -> &'a Arc<Route> {
         self.shared.choose(members, message, turn, may_wait)
+    }
+
+    /// How `members` divide the references to the events of devices, if they keep their order.
+    /// `may_wait` is as in [`Subscriptions::choose`].
+    pub(crate) fn division<'a>(
+        &self,
+        members: &'a [Arc<Route>],
+        may_wait: bool,
+    ) -> Option<Division<'a>> {
+        (self.shared == SharedStrategy::Devices).then(|| Division::among(members, may_wait))?
     }
 
     /// Chooses a member for a message that is in no log, and uses this node's next turn.

@@ -38,6 +38,7 @@ mod mail;
 mod opening;
 mod pace;
 mod packets;
+mod parked;
 mod publish;
 mod published;
 mod queue;
@@ -265,7 +266,9 @@ impl<S: ClientStream> Connection<S> {
         }
         let mail = std::mem::take(&mut self.wakeups.mail);
         let successors = mail::take_mail(mail, &mut scope, parts, &mut self.packets);
-        parts.queue.more |= queue_grew;
+        if queue_grew {
+            parts.queue.wake();
+        }
         if successors.is_empty() {
             return None;
         }

@@ -1,6 +1,7 @@
 //! The client's replicated queue: the messages for the client, and its acknowledgements.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
@@ -20,6 +21,7 @@ use super::commands::withhold_outdated;
 use super::groups::SharedMessages;
 use super::link::AcceptedClient;
 use super::loss_notice::{LossNotice, NOTICE_HANDLE};
+use super::parked::ParkedShards;
 use super::queued_events::{EventLookup, QueuedEvents};
 use super::scope::{SessionScope, count_dropped, count_withheld};
 use super::settlement::Settlement;
@@ -62,6 +64,9 @@ pub(super) struct QueueProgress {
     pub(super) settlement: Settlement,
     events: QueuedEvents,
     notice: LossNotice,
+    parked: ParkedShards,
+    /// Whether the connection has looked for recalled and parked references since it was woken.
+    has_looked: bool,
 }
 
 impl QueueProgress {
@@ -120,6 +125,40 @@ impl QueueProgress {
         self.high < self.resumed_upto
     }
 
+    /// The queue has changed, or a read for it has ended.
+    pub(super) fn wake(&mut self) {
+        (self.more, self.has_looked) = (true, false);
+    }
+
+    /// Gives back the recalled references that wait in the session, and asks for parked ones.
+    /// Returns whether there is something to act on.
+    fn move_refs(&mut self, scope: &mut SessionScope<'_>) -> bool {
+        let (broker, link) = (scope.broker, scope.link);
+        let (recalled, unparked) = {
+            let state = broker.shards.get(link.home).replica();
+            let Some(session) = state.as_ref().and_then(|it| it.session(&link.client_id)) else {
+                return false;
+            };
+            (
+                session.refs.recalled_upto(self.high),
+                self.parked.poll(scope, &session.refs),
+            )
+        };
+        let has_unparked = !unparked.is_empty();
+        if has_unparked {
+            self.settlement.next().unparked.extend(unparked);
+            self.events = QueuedEvents::default();
+        }
+        let stays = |delivery: &Delivery| {
+            let is_recalled = recalled.contains(&delivery.handle);
+            if is_recalled {
+                self.settlement.next().returned.push(delivery.handle);
+            }
+            !is_recalled
+        };
+        !recalled.is_empty() && scope.session.withdraw(stays) > 0 || has_unparked
+    }
+
     /// Gives the session the next entries of the queue, if it has sent the earlier ones. Returns
     /// whether there is something to act on.
     pub(super) fn pull(
@@ -128,6 +167,9 @@ impl QueueProgress {
         shared: &mut SharedMessages,
     ) -> bool {
         let link = scope.link;
+        if self.more && !std::mem::replace(&mut self.has_looked, true) && self.move_refs(scope) {
+            return true;
+        }
         if !self.more || self.taken > 0 && scope.session.waiting().0 > 0 {
             return false;
         }
@@ -171,7 +213,7 @@ impl QueueProgress {
             scope.session.resume(Vec::new(), false, now);
             self.more = true;
         }
-        self.high > before || notice.is_some()
+        self.high > before || notice.is_some() || self.settlement.parks()
     }
 
     fn hand_to_session(
@@ -230,16 +272,9 @@ impl QueueProgress {
         let is_resumed = seq <= self.resumed_upto;
         let (message, qos, retain, ids) = match item {
             QueueItem::Ref(wanted) => {
-                let message = match self.events.find(&scope.broker.shards, wanted) {
-                    EventLookup::Found(event) => self.message_of(scope, seq, wanted, &event),
-                    EventLookup::Unread => return PreparedEntry::Unread,
-                    EventLookup::Deleted => {
-                        self.settlement.next().lost.push(seq);
-                        None
-                    }
-                };
-                let (Some(message), kind) = (message, &wanted.kind) else {
-                    return PreparedEntry::Skipped;
+                let (message, kind) = match self.follow(scope, seq, wanted) {
+                    ControlFlow::Continue(message) => (message, &wanted.kind),
+                    ControlFlow::Break(instead) => return instead,
                 };
                 (
                     message,
@@ -287,6 +322,39 @@ impl QueueProgress {
         }
         spans::end(spans::begin(), spans::DELIVER, &message);
         PreparedEntry::New(delivery)
+    }
+
+    /// Finds the message of reference `seq`, or says what becomes of the entry instead.
+    fn follow(
+        &mut self,
+        scope: &SessionScope<'_>,
+        seq: u64,
+        wanted: &EventRef,
+    ) -> ControlFlow<PreparedEntry, RoutedMessage> {
+        if wanted.kind.recalled {
+            self.settlement.next().returned.push(seq);
+            return ControlFlow::Break(PreparedEntry::Skipped);
+        }
+        ControlFlow::Break(match self.events.find(&scope.broker.shards, wanted) {
+            EventLookup::Found(event) => match self.message_of(scope, seq, wanted, &event) {
+                Some(message) => return ControlFlow::Continue(message),
+                None => PreparedEntry::Skipped,
+            },
+            EventLookup::Deleted => {
+                self.settlement.next().lost.push(seq);
+                PreparedEntry::Skipped
+            }
+            EventLookup::Unread => PreparedEntry::Unread,
+            // The connection stays at this entry until the log has parked it, so that no later
+            // event of the shard overtakes it.
+            EventLookup::Unreachable => {
+                self.settlement
+                    .next()
+                    .parked
+                    .insert(wanted.kind.source.clone(), seq);
+                PreparedEntry::Unread
+            }
+        })
     }
 
     /// Makes the message of reference `seq`, or removes the reference if the client gets none.

@@ -23,7 +23,8 @@ const READ_LIFETIME: Duration = Duration::from_secs(2);
 /// Pause after a read that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Events by their shards, in the order of their offsets. A deleted event is `None`.
+/// Events by their shards, in the order of their offsets. A deleted event is `None`. A shard that
+/// is down and has not answered has no events.
 type EventsByShard = BTreeMap<String, Vec<(Offset, Option<Arc<log::Event>>)>>;
 
 /// The result of [`QueuedEvents::find`].
@@ -31,6 +32,8 @@ pub(super) enum EventLookup {
     Found(Arc<log::Event>),
     Deleted,
     Unread,
+    /// The shard is down, and no replica has delivered the event.
+    Unreachable,
 }
 
 /// The last read of a connection. Most of the time it has none.
@@ -66,8 +69,14 @@ impl QueuedEvents {
         match self.read_before(wanted).or_else(recent) {
             Some(Some(event)) if wanted.means(&event) => EventLookup::Found(event),
             Some(_) => EventLookup::Deleted,
+            None if self.has_failed(source) => EventLookup::Unreachable,
             None => EventLookup::Unread,
         }
+    }
+
+    fn has_failed(&self, source: &str) -> bool {
+        matches!(self.0.as_deref(), Some(EventsRead::Done(by_shard, _))
+            if by_shard.get(source).is_some_and(Vec::is_empty))
     }
 
     fn read_before(&self, wanted: &EventRef) -> Option<Option<Arc<log::Event>>> {
@@ -119,7 +128,8 @@ async fn read_all(shards: &Shards, wanted: BTreeMap<String, Vec<u64>>) -> Events
             }
         }
         runtime::sleep(RETRY_DELAY).await;
-        None
+        let is_down = shards.named(&source).is_some_and(|shard| shard.is_down());
+        is_down.then(|| (source, Vec::new()))
     });
     futures::future::join_all(reads)
         .await

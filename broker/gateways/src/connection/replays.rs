@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use meridian_base::runtime;
-use meridian_core::delivery::{ReplayPage, ReplayReader};
-use meridian_core::router::text;
+use meridian_core::delivery::{ReplayPage, ReplayReader, add_new_shards};
+use meridian_core::router::{ShardMap, text};
 use meridian_core::session::Route;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::topic::TopicFilter;
@@ -104,8 +104,30 @@ impl OpenReplays {
             .collect()
     }
 
+    /// Returns whether the first replay has got a further shard.
+    fn follow_map(&mut self, scope: &SessionScope<'_>) -> bool {
+        let (routes, map) = (self.routes(scope), scope.broker.shards.map());
+        let subscriptions = &scope.broker.dispatch.subscriptions;
+        let has_grown = add_new_shards(&mut self.all[0], routes, &map, subscriptions);
+        if has_grown {
+            self.reader = None;
+        }
+        has_grown
+    }
+
+    /// See [`log::AdvanceReplay::successors`].
+    fn successors(&self, map: &ShardMap) -> Vec<String> {
+        let next = &self.all[0].next;
+        let follows_another = |name: &&String| {
+            let mut sources = map.named(name).into_iter().flat_map(|it| map.sources(it));
+            sources.any(|source| next.contains_key(&map.names()[source.at()]))
+        };
+        next.keys().filter(follows_another).cloned().collect()
+    }
+
     /// Reads the next page of the first replay. Returns it with the erasures before its events.
     async fn read(&mut self, scope: &SessionScope<'_>) -> Result<(ReplayPage, u64), ReplayFailure> {
+        self.follow_map(scope);
         let (broker, routes) = (scope.broker, self.routes(scope));
         let replay = &mut self.all[0];
         let erasures = broker.shards.get(scope.link.home).outline().erasures();
@@ -151,7 +173,7 @@ impl OpenReplays {
             if is_in_place {
                 continue;
             }
-            if !page.is_at_present {
+            if !page.is_at_present || self.follow_map(scope) {
                 return Ok(());
             }
             // New events wait in the mailbox until one more pass has brought those before them.
@@ -173,7 +195,9 @@ impl OpenReplays {
             .logged
             .ok_or(ReplayFailure::Unavailable)?
             .connection_epoch;
+        let known = scope.broker.shards.map().names().to_vec();
         let (mut page, erasures) = self.read(scope).await?;
+        let successors = self.successors(&scope.broker.shards.map());
         let advance = log::AdvanceReplay {
             client_id: link.client_id.as_str().to_owned(),
             connection_epoch: connection.0,
@@ -183,6 +207,8 @@ impl OpenReplays {
             is_at_present: page.is_at_present,
             lost: std::mem::take(&mut page.lost),
             erasures,
+            known,
+            successors,
         };
         let reply = home
             .propose(log::command::Body::AdvanceReplay(advance))

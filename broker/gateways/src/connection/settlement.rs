@@ -51,6 +51,13 @@ impl Settlement {
         self.is_held && self.next.is_none() && self.awaited == 0
     }
 
+    /// Whether the next report parks references.
+    pub(super) fn parks(&self) -> bool {
+        self.next
+            .as_ref()
+            .is_some_and(|next| !next.0.parked.is_empty())
+    }
+
     /// Takes the next report, if there is one.
     pub(super) fn take(&mut self, link: &AcceptedClient) -> Option<ShardSubmission> {
         let (settle, ids) = *self.next.take()?;

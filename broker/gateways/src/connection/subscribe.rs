@@ -241,7 +241,7 @@ impl ClientSubscriptions {
         };
         let reach = map.of_filter(&filter);
         let route = Route::new(Arc::clone(handle), filter.clone(), options, &reach);
-        let route = Arc::new(route);
+        let route = Arc::new(route.in_map(map));
         let is_replayed = matches!(start, SubscriptionStart::Replay(_));
         if let (SubscriptionStart::Replay(at), true) = (start, is_new) {
             results.replays[*at].filters.push(filter.to_string());

@@ -1,4 +1,4 @@
-//! Orphans: references of shared subscriptions whose member has left.
+//! Orphans: references of shared subscriptions whose member has left, or has given them back.
 //!
 //! `queue ─► **orphans** ─► the leader of their source ─► other queues`. Only a node that reads the
 //! events knows their devices, and so their next members.
@@ -53,9 +53,46 @@ impl Orphans {
         writes: &mut dyn Writes,
     ) {
         let is_taken = |kind: &log::RefKind| !kind.group.is_empty() && has_left(&kind.group);
+        self.take_kinds(session, first, is_taken, writes);
+    }
+
+    fn take_kinds(
+        &mut self,
+        session: &mut StoredSession,
+        first: u64,
+        is_taken: impl Fn(&log::RefKind) -> bool,
+        writes: &mut dyn Writes,
+    ) {
         let mut rows = RefRows::of(&session.record, writes);
-        let add = |events, writes: &mut dyn Writes| self.add(events, writes);
-        session.refs.take_kinds(first, is_taken, &mut rows, add);
+        session
+            .refs
+            .take_kinds(first..u64::MAX, is_taken, &mut rows, |_, events, rows| {
+                self.add(events, rows.writes)
+            });
+    }
+
+    fn recall(
+        &mut self,
+        session: &mut StoredSession,
+        recall: &log::Recall,
+        writes: &mut dyn Writes,
+    ) {
+        let is_meant = |kind: &log::RefKind| {
+            kind.division == recall.division
+                && kind.source == recall.source
+                && kind.group == recall.group
+                && !kind.group.is_empty()
+        };
+        let keeps_sent = session.record.connected && !recall.is_overdue;
+        let first = if keeps_sent {
+            session.sendable_below()
+        } else {
+            0
+        };
+        session
+            .refs
+            .recall(is_meant, &mut RefRows::of(&session.record, writes));
+        self.take_kinds(session, first, is_meant, writes);
     }
 }
 
@@ -91,6 +128,16 @@ impl StoredSessions {
         let revisions = ItemRevisions::both(reassign.revision);
         for item in reassign.items {
             self.enqueue(item, revisions, limits, writes, effects);
+        }
+        for recall in &reassign.recalls {
+            self.change_queue(
+                &recall.client_id,
+                recall.session_epoch,
+                |session, orphans| {
+                    orphans.recall(session, recall, writes);
+                    session.wake_connection(effects);
+                },
+            );
         }
         self.orphans.refs.take(&reassign.done, &mut rows(writes));
         Reply::Done

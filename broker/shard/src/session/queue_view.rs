@@ -43,7 +43,14 @@ impl StoredSession {
         let copy = copy.filter(|queued| !queued.retain);
         let of_copy = copy.and_then(|queued| Some(queued.message.as_ref()?.received_ms));
         let first = self.refs.iter_from(0).next();
-        let of_ref = first.map(|(_, event)| 1000 * event.at_s + 999);
+        let parked = self
+            .refs
+            .parked_blocks()
+            .find_map(|block| block.iter_from(0).next());
+        let of_ref = first
+            .into_iter()
+            .chain(parked)
+            .map(|(_, event)| 1000 * event.at_s + 999);
         let of_replays = self.record.replays.iter().map(|replay| replay.at_ms);
         of_replays.chain(of_copy).chain(of_ref).min()
     }

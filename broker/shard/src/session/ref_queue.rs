@@ -1,6 +1,7 @@
 //! The references of one queue, in blocks. Each block is a row of the store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use prost::Message as _;
 
@@ -12,6 +13,8 @@ use crate::{keys, log};
 
 /// References of one block. Each change writes the whole block.
 const BLOCK_MAX: u64 = 1024;
+/// The first sequence number of [parked](super::parking) references. No queue counts so far.
+pub(super) const PARKED_FROM: u64 = 1 << 62;
 
 /// The rows of one queue in the store.
 pub(super) struct RefRows<'a> {
@@ -44,10 +47,25 @@ impl RefQueue {
         self.totals
     }
 
-    /// The references from sequence number `first` on.
+    /// The references from sequence number `first` on, without parked ones.
     pub fn iter_from(&self, first: u64) -> impl Iterator<Item = (u64, EventRef)> {
         let blocks = self.blocks.range(self.key_of(first).unwrap_or(first)..);
+        let blocks = blocks.take_while(|(key, _)| **key < PARKED_FROM);
         blocks.flat_map(move |(_, block)| block.iter_from(first))
+    }
+
+    pub(super) fn parked_blocks(&self) -> impl DoubleEndedIterator<Item = &RefBlock> {
+        self.blocks.range(PARKED_FROM..).map(|(_, block)| block)
+    }
+
+    /// The sequence numbers of the recalled references in the blocks up to that of `last`.
+    #[must_use]
+    pub fn recalled_upto(&self, last: u64) -> BTreeSet<u64> {
+        let blocks = self.blocks.range(..=last).map(|(_, block)| block);
+        let found = blocks.filter(|block| block.kinds().any(|(kind, _)| kind.recalled));
+        let refs = found.flat_map(|block| block.iter_from(0));
+        refs.filter_map(|(seq, event)| event.kind.recalled.then_some(seq))
+            .collect()
     }
 
     /// The lowest offset of shard `source` that a reference has.
@@ -60,15 +78,30 @@ impl RefQueue {
     /// The `max` references with the lowest offsets of shard `source`, in the order of these.
     #[must_use]
     pub fn oldest(&self, source: &str, max: usize) -> Vec<(u64, EventRef)> {
+        self.oldest_where(source, max, |_, _| true)
+    }
+
+    /// The same among some references. `is_wanted` gets the key of a block, and a kind in it.
+    pub fn oldest_where(
+        &self,
+        source: &str,
+        max: usize,
+        is_wanted: impl Fn(u64, &log::RefKind) -> bool,
+    ) -> Vec<(u64, EventRef)> {
         let (mut found, mut read) = (Vec::<(u64, EventRef)>::new(), BTreeSet::new());
         for (lowest, key) in self.lowest.get(source).into_iter().flatten() {
             let is_behind = found.last().is_none_or(|last| last.1.offset.0 <= *lowest);
             if found.len() == max && is_behind {
                 break;
             }
-            if read.insert(key) {
-                let all = self.blocks[key].iter_from(0);
-                found.extend(all.filter(|(_, event)| event.kind.source == source));
+            let is_wanted = |kind: &log::RefKind| kind.source == source && is_wanted(*key, kind);
+            let block = &self.blocks[key];
+            if read.insert(key) && block.kinds().any(|(kind, _)| is_wanted(kind)) {
+                found.extend(
+                    block
+                        .iter_from(0)
+                        .filter(|(_, event)| is_wanted(&event.kind)),
+                );
                 found.sort_by_key(|(_, event)| event.offset);
                 found.truncate(max);
             }
@@ -80,6 +113,15 @@ impl RefQueue {
     pub fn kinds(&self) -> impl Iterator<Item = &log::RefKind> {
         let kinds = self.blocks.values().flat_map(RefBlock::kinds);
         kinds.map(|(kind, _)| kind)
+    }
+
+    /// The same for the references to shard `source`, those of old events first.
+    pub fn kinds_of<'a>(&'a self, source: &'a str) -> impl Iterator<Item = &'a log::RefKind> {
+        let keys = self.lowest.get(source).into_iter().flatten();
+        let kinds = keys.flat_map(|(_, key)| self.blocks[key].kinds());
+        kinds
+            .map(|(kind, _)| kind)
+            .filter(move |kind| kind.source == source)
     }
 
     /// The first sequence number of the first block that has at least `count` references before it.
@@ -107,7 +149,12 @@ impl RefQueue {
     ) {
         let mut events = events.into_iter().peekable();
         while events.peek().is_some() {
-            let last = self.blocks.last_key_value();
+            let first = if *next_seq < PARKED_FROM {
+                0
+            } else {
+                PARKED_FROM
+            };
+            let last = self.blocks.range(first..=*next_seq).next_back();
             let open = last.filter(|(_, block)| block.count() < BLOCK_MAX);
             self.change(open.map_or(*next_seq, |(key, _)| *key), rows, |block| {
                 while block.count() < BLOCK_MAX
@@ -156,23 +203,44 @@ impl RefQueue {
         (lowest < below).then(|| self.change(key, rows, take))
     }
 
-    /// Removes the references of some kinds from sequence number `first` on. `each` gets those of
+    /// Removes the references of some kinds in a range of sequence numbers. `each` gets those of
     /// one block at a time, because millions of them would need much memory.
     pub(super) fn take_kinds(
         &mut self,
-        first: u64,
+        seqs: Range<u64>,
         is_taken: impl Fn(&log::RefKind) -> bool,
         rows: &mut RefRows<'_>,
-        mut each: impl FnMut(Vec<(u64, EventRef)>, &mut dyn Writes),
+        mut each: impl FnMut(&mut Self, Vec<(u64, EventRef)>, &mut RefRows<'_>),
     ) {
-        let blocks = self.blocks.iter();
-        let found = blocks.filter(|(_, block)| block.kinds().any(|(kind, _)| is_taken(kind)));
-        for key in found.map(|(key, _)| *key).collect::<Vec<u64>>() {
+        for key in self.keys_with(seqs.end, &is_taken) {
             let taken = self.change(key, rows, |block| {
-                block.take(|step, kind| step.seq >= first && is_taken(kind))
+                block.take(|step, kind| seqs.contains(&step.seq) && is_taken(kind))
             });
-            each(taken, rows.writes);
+            each(self, taken, rows);
         }
+    }
+
+    /// Marks the references of some kinds as recalled.
+    pub(super) fn recall(
+        &mut self,
+        is_meant: impl Fn(&log::RefKind) -> bool,
+        rows: &mut RefRows<'_>,
+    ) {
+        for key in self.keys_with(u64::MAX, &is_meant) {
+            self.change(key, rows, |block| {
+                let mut refs = block.to_log();
+                for kind in &mut refs.kinds {
+                    kind.recalled |= is_meant(kind);
+                }
+                *block = RefBlock::from_log(refs);
+            });
+        }
+    }
+
+    fn keys_with(&self, below: u64, is_meant: impl Fn(&log::RefKind) -> bool) -> Vec<u64> {
+        let blocks = self.blocks.range(..below);
+        let found = blocks.filter(|(_, block)| block.kinds().any(|(kind, _)| is_meant(kind)));
+        found.map(|(key, _)| *key).collect()
     }
 
     pub(super) fn clear(&mut self, rows: &mut RefRows<'_>) {
@@ -187,9 +255,12 @@ impl RefQueue {
         for (key, block) in &self.blocks {
             assert!(*key >= free && block.count() > 0, "the block {key}");
             free = block.last_seq() + 1;
+            assert!(
+                free <= next_seq || *key >= PARKED_FROM,
+                "the next reference would replace one"
+            );
             rebuilt.insert(*key, block.clone());
         }
-        assert!(free <= next_seq, "the next reference would replace one");
         assert_eq!(*self, rebuilt);
     }
 

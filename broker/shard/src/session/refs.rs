@@ -5,7 +5,7 @@
 
 use super::orphans::Orphans;
 use super::ref_block::{EventRef, RefBlock};
-use super::ref_queue::RefRows;
+use super::ref_queue::{PARKED_FROM, RefRows};
 use super::{ItemRevisions, QueueLimits, StoredSession, StoredSessions};
 use crate::effect::{DropReason, Effect, Reply};
 use crate::store::Writes;
@@ -73,6 +73,7 @@ impl StoredSessions {
         self.change_queue(&item.client_id, item.session_epoch, |session, _| {
             let mut own = own;
             let lost = own.split_off(own.len().min(session.room_for_refs(limits)));
+            session.park_later(&mut own, writes);
             session.append_refs(own, writes, effects);
             session.lose_refs(&lost, DropReason::QueueFull, writes, effects);
         });
@@ -85,7 +86,14 @@ impl StoredSessions {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let change = |session: &mut StoredSession, _: &mut Orphans| {
-            let seqs: Vec<u64> = expire.copies.keys().copied().collect();
+            // The shard is back, and a copy needs a sequence number that a connection reaches.
+            session.unpark(&expire.source, writes, effects);
+            let seqs: Vec<u64> = expire
+                .copies
+                .keys()
+                .copied()
+                .filter(|seq| *seq < PARKED_FROM)
+                .collect();
             for (seq, event) in session.take_refs(&seqs, writes) {
                 let copy = expire.copies.remove(&seq).unwrap_or_default();
                 let is_wanted = |message: &log::Message| {
@@ -130,7 +138,7 @@ impl StoredSession {
     }
 
     /// Adds references with new sequence numbers.
-    fn append_refs(
+    pub(super) fn append_refs(
         &mut self,
         events: Vec<(u64, EventRef)>,
         writes: &mut dyn Writes,
@@ -149,7 +157,11 @@ impl StoredSession {
         self.wake_connection(effects);
     }
 
-    fn take_refs(&mut self, seqs: &[u64], writes: &mut dyn Writes) -> Vec<(u64, EventRef)> {
+    pub(super) fn take_refs(
+        &mut self,
+        seqs: &[u64],
+        writes: &mut dyn Writes,
+    ) -> Vec<(u64, EventRef)> {
         self.refs.take(seqs, &mut RefRows::of(&self.record, writes))
     }
 
@@ -169,5 +181,11 @@ impl StoredSession {
         let again = self.take_refs(&settle.again, writes);
         self.append_refs(again, writes, effects);
         self.take_refs(&settle.settled, writes);
+        for (source, first) in &settle.parked {
+            self.park(source, *first, writes, effects);
+        }
+        for source in &settle.unparked {
+            self.unpark(source, writes, effects);
+        }
     }
 }

@@ -12,6 +12,12 @@ const PAUSE_MS: i64 = 500;
 const PAUSE_INTERVAL_MS: i64 = 3000;
 
 impl ShardState {
+    /// Number of sessions with this home shard.
+    #[must_use]
+    pub fn session_count(&self) -> usize {
+        self.sessions.session_count()
+    }
+
     pub(super) fn subscribe(
         &mut self,
         subscribe: &log::Subscribe,
@@ -46,7 +52,7 @@ impl ShardState {
 
     pub(super) fn advance_replay(
         &mut self,
-        advance: log::AdvanceReplay,
+        mut advance: log::AdvanceReplay,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
@@ -59,6 +65,8 @@ impl ShardState {
             let whole = self.handed.get(source).copied().unwrap_or(0);
             whole.saturating_add(is_partly.into())
         };
+        // The handover of a new shard has passed its events without the replayed subscriptions.
+        advance.is_at_present &= self.handed.keys().all(|it| advance.known.contains(it));
         let is_at_present = advance.is_at_present;
         let is_passed = advance.next.iter().any(|(of, next)| *next < handed(of));
         let reply = (self.sessions).advance_replay(advance, handed, limits, writes, effects);

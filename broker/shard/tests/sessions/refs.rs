@@ -240,6 +240,65 @@ fn a_loss_stays_until_the_client_is_told_all_of_it() {
 }
 
 #[test]
+fn parked_references_return_in_the_order_of_their_events_also_after_restarts() {
+    let mut consumer = Consumer::new();
+    let sendable = |consumer: &mut Consumer| -> Vec<u64> {
+        consumer.restart();
+        let refs = consumer.session().refs.iter_from(0);
+        refs.map(|(_, event)| event.offset.0).collect()
+    };
+    consumer.add(&[event("a", "", 1), event("a", "", 2), event("b", "", 70)]);
+    for (first, left) in [(2, &[1, 70][..]), (1, &[70])] {
+        consumer.settle(log::Settle {
+            parked: [("a".to_owned(), first)].into(),
+            ..Default::default()
+        });
+        assert_eq!(sendable(&mut consumer), left);
+    }
+    consumer.add(&[event("a", "", 3), event("b", "", 71)]);
+    assert_eq!(sendable(&mut consumer), [70, 71]);
+    assert_eq!(consumer.session().queue_len(), 5);
+    assert_eq!(consumer.session().oldest_offset("a"), Some(Offset(1)));
+    consumer.settle(log::Settle {
+        unparked: vec!["a".into()],
+        ..Default::default()
+    });
+    assert_eq!(sendable(&mut consumer), [70, 71, 1, 2, 3]);
+}
+
+#[test]
+fn a_recall_leaves_a_connected_member_what_it_may_have_got_until_that_is_overdue() {
+    let mut consumer = Consumer::new();
+    consumer.add(&Vec::from_iter((0..6000).map(|at| event("a", GROUP, at))));
+    consumer.add(&[event("a", "", 6000), event("b", GROUP, 0)]);
+    for (is_overdue, kept) in [(false, 4096), (true, 0)] {
+        let recall = log::Recall {
+            client_id: "c".into(),
+            session_epoch: consumer.opened.epoch.0,
+            source: "a".into(),
+            group: GROUP.into(),
+            division: 0,
+            is_overdue,
+        };
+        consumer.shard.apply(Body::Reassign(log::Reassign {
+            recalls: vec![recall],
+            ..Default::default()
+        }));
+        consumer.restart();
+        assert_eq!(consumer.orphans(), Vec::from_iter(kept..6000));
+        assert!(
+            consumer
+                .session()
+                .refs
+                .recalled_upto(u64::MAX)
+                .into_iter()
+                .eq(1..=kept)
+        );
+        assert_eq!(consumer.session().queue_len(), kept + 2);
+    }
+}
+
+#[test]
 fn a_replay_ends_only_where_the_handover_can_still_take_over() {
     let mut consumer = Consumer::new();
     let at = |offset| BTreeMap::from([("other".to_owned(), offset)]);
@@ -255,7 +314,11 @@ fn a_replay_ends_only_where_the_handover_can_still_take_over() {
     };
     consumer.subscribe(subscription, vec![replay]);
     assert_eq!(consumer.add(&[]), Reply::Done);
-    for (next, since, replays) in [(9, u64::MAX, 1), (10, 10, 0)] {
+    for (next, known, since, replays) in [
+        (9, "other", u64::MAX, 1),
+        (10, "older", u64::MAX, 1),
+        (10, "other", 10, 0),
+    ] {
         consumer
             .shard
             .apply(Body::AdvanceReplay(log::AdvanceReplay {
@@ -263,6 +326,7 @@ fn a_replay_ends_only_where_the_handover_can_still_take_over() {
                 connection_epoch: consumer.opened.connection_epoch.0,
                 next: at(next),
                 is_at_present: true,
+                known: vec![known.into()],
                 ..Default::default()
             }));
         consumer.restart();

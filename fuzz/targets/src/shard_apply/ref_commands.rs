@@ -21,6 +21,14 @@ pub(super) fn command(input: &mut Unstructured<'_>, state: &ShardState) -> Resul
             revision: few(input, 8)?,
             offline_max: maybe(input, |input| few(input, 8))?,
             done: seqs(input)?,
+            recalls: vec![log::Recall {
+                client_id,
+                session_epoch,
+                source: few(input, 2)?.to_string(),
+                group: GROUP.to_owned(),
+                division: few(input, 2)?,
+                is_overdue: input.arbitrary()?,
+            }],
         }),
         2 => Body::Settle(log::Settle {
             client_id,
@@ -31,6 +39,8 @@ pub(super) fn command(input: &mut Unstructured<'_>, state: &ShardState) -> Resul
             lost: seqs(input)?,
             again: seqs(input)?,
             told: session.lost,
+            parked: offsets(input)?,
+            unparked: offsets(input)?.into_keys().collect(),
         }),
         3 => Body::ExpireRefs(log::ExpireRefs {
             client_id,
@@ -61,6 +71,7 @@ pub(super) fn command(input: &mut Unstructured<'_>, state: &ShardState) -> Resul
             items: vec![item(input, &session)?],
             next: offsets(input)?,
             is_at_present: input.arbitrary()?,
+            known: several(input, |input| Ok(few(input, 3)?.to_string()))?,
             erasures: state.erasures(),
             ..Default::default()
         }),

@@ -113,7 +113,10 @@ impl ReplayReader {
             page: ReplayPage::default(),
             bytes: 0,
         };
-        for cursor in self.cursors.values_mut().filter(|_| begins_pass) {
+        // Younger shards first: a pass with an event of one has all earlier events of its topics.
+        let mut beginning: Vec<_> = self.cursors.values_mut().filter(|_| begins_pass).collect();
+        beginning.sort_by_key(|cursor| std::cmp::Reverse(cursor.shard));
+        for cursor in beginning {
             let shard = shards.get(cursor.shard);
             cursor.end = shards.event_range(shard).await?.1.max(shard.known_end());
             page.page
@@ -222,7 +225,8 @@ impl PageBuilder<'_> {
                 envelope,
             };
             if let Some(home) = to.session.queue_home().filter(|_| to.qos > QoS::AtMostOnce) {
-                let item = message.item(&to, home.epoch.0, is_ref, subscriptions);
+                let mut item = message.item(&to, home.epoch.0, is_ref, subscriptions);
+                item.name_event(source, offset);
                 self.bytes += item.bytes();
                 self.items.push(item);
             } else {

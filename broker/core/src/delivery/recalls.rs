@@ -1,0 +1,159 @@
+//! Takes the waiting events back from the members of a group that divides its devices anew.
+//!
+//! `queues ─► **recalls** ─► orphans`. The orphans of the group wait until no queue has a reference
+//! of another division, so no member gets an event while another one has an older event of the
+//! device. The references name their division, so a new leader finds what is left to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use meridian_base::runtime;
+use meridian_shard::{Offset, StoredSession, log};
+
+use crate::shards::Shard;
+
+/// How long a group waits for the acknowledgements of a member. The messages that it has not
+/// acknowledged by then are delivered again.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Events that are searched for choices which a home lacks. It is more than the handover passes
+/// without telling the home.
+const SEARCHED_MAX: u64 = 8192;
+/// Recalls in one command.
+const RECALLS_MAX: usize = 16;
+
+/// The kinds of the references to `source` that `group` has given to a session by their devices.
+pub(super) fn divided_kinds<'a>(
+    session: &'a StoredSession,
+    source: &'a str,
+    group: &'a str,
+) -> impl Iterator<Item = &'a log::RefKind> {
+    let kinds = session.refs.kinds_of(source);
+    kinds.filter(move |kind| kind.division != 0 && kind.group == group)
+}
+
+/// Whether references of this kind must leave their queue before `division` begins.
+pub(super) fn is_outdated(kind: &log::RefKind, division: u64) -> bool {
+    kind.recalled || kind.division != division
+}
+
+/// The groups of one source that wait for their members, each with the beginning of its wait.
+#[derive(Default)]
+pub(super) struct Recalls(BTreeMap<String, Instant>);
+
+impl Recalls {
+    /// Recalls what the members of each group have by another division than the given one.
+    pub(super) async fn advance(
+        &mut self,
+        source: &Shard,
+        homes: &[&Shard],
+        divisions: Vec<(&str, u64)>,
+    ) {
+        let before = std::mem::take(&mut self.0);
+        for (group, division) in divisions {
+            let since = before.get(group).copied().unwrap_or_else(runtime::now);
+            let is_overdue = runtime::since(since) >= ACKNOWLEDGE_TIMEOUT;
+            let recall = GroupRecall {
+                source,
+                group,
+                division,
+                is_overdue,
+            };
+            if !recall.advance(homes).await {
+                self.0.insert(group.to_owned(), since);
+            }
+        }
+    }
+
+    /// Whether the orphans of `group` have to wait.
+    pub(super) fn holds(&self, group: &str) -> bool {
+        self.0.contains_key(group)
+    }
+}
+
+struct GroupRecall<'a> {
+    source: &'a Shard,
+    group: &'a str,
+    division: u64,
+    is_overdue: bool,
+}
+
+impl GroupRecall<'_> {
+    /// Returns whether nothing was left to recall.
+    async fn advance(&self, homes: &[&Shard]) -> bool {
+        // A reference that reached its queue after the recall would overtake the recalled ones.
+        if homes
+            .iter()
+            .any(|home| !home.is_down() && self.is_on_its_way(home))
+        {
+            return false;
+        }
+        let mut is_done = true;
+        for home in homes {
+            let Some(recalls) = self.due_in(home) else {
+                continue;
+            };
+            is_done = false;
+            if recalls.is_empty() {
+                continue;
+            }
+            let reassign = log::Reassign {
+                recalls,
+                ..Default::default()
+            };
+            if let Err(error) = home.propose(log::command::Body::Reassign(reassign)).await {
+                tracing::debug!(shard = home.name, %error, "Could not recall the events of a member yet");
+            }
+        }
+        is_done
+    }
+
+    /// Whether the handover has yet to bring `home` a reference of another division.
+    fn is_on_its_way(&self, home: &Shard) -> bool {
+        let handed = home.state.lock().handed(&self.source.name).0;
+        let first = handed.max(self.source.handed_over.load(Ordering::Acquire));
+        let state = self.source.state.lock();
+        let offsets = first..state.next_offset().0.min(first + SEARCHED_MAX);
+        offsets
+            .flat_map(|offset| state.choices(Offset(offset)))
+            .any(|choice| {
+                ![0, self.division].contains(&choice.division)
+                    && choice.home_at == u32::from(home.index.0)
+                    && choice.group == self.group
+            })
+    }
+
+    /// The next recalls for the queues in `home`, or `None` if the group need not wait for them.
+    fn due_in(&self, home: &Shard) -> Option<Vec<log::Recall>> {
+        if home.is_down() {
+            return None;
+        }
+        let (state, mut recalls) = (home.state.lock(), None);
+        for session in state
+            .log_readers()
+            .filter(|it| it.has_subscription(self.group))
+        {
+            let kinds = divided_kinds(session, &self.source.name, self.group);
+            let mut outdated = kinds
+                .filter(|kind| is_outdated(kind, self.division))
+                .peekable();
+            if outdated.peek().is_none() {
+                continue;
+            }
+            let takes_sent = self.is_overdue || !session.record.connected;
+            let due = outdated.filter(|kind| takes_sent || !kind.recalled);
+            let divisions: BTreeSet<u64> = due.map(|kind| kind.division).collect();
+            let all: &mut Vec<_> = recalls.get_or_insert_default();
+            all.extend(divisions.into_iter().map(|division| log::Recall {
+                client_id: session.record.client_id.clone(),
+                session_epoch: session.record.epoch,
+                source: self.source.name.clone(),
+                group: self.group.to_owned(),
+                division,
+                is_overdue: self.is_overdue,
+            }));
+            all.truncate(RECALLS_MAX);
+        }
+        recalls
+    }
+}
