@@ -61,10 +61,20 @@ pub struct Containing<'a> {
 impl FenceIndex {
     /// Builds an index. If two fences have the same id, the later one counts.
     #[must_use]
-    pub fn new(mut fences: Vec<Arc<Fence>>) -> Self {
-        fences.reverse();
-        fences.sort_by(|a, b| a.id.cmp(&b.id));
-        fences.dedup_by(|a, b| a.id == b.id);
+    pub fn new(fences: Vec<Arc<Fence>>) -> Self {
+        Self::after(None, fences)
+    }
+
+    /// Builds the same index as [`FenceIndex::new`]. It shares the trees of the tenants whose
+    /// fences are the same objects as in `before`.
+    #[must_use]
+    pub fn after(before: Option<&FenceIndex>, mut fences: Vec<Arc<Fence>>) -> Self {
+        if !fences.is_sorted_by(|a, b| a.id < b.id) {
+            fences.reverse();
+            fences.sort_by(|a, b| a.id.cmp(&b.id));
+            fences.dedup_by(|a, b| a.id == b.id);
+        }
+        let before = before.map(|before| (&before.parts, &before.fences[..]));
         let has_speed_limits = fences.iter().any(|fence| fence.speed_limit_mps.is_some());
         let ways = fences.iter().filter_map(|fence| fence.crossed_within_m);
         let longest_way_m = ways.fold(0.0, f64::max);
@@ -73,7 +83,7 @@ impl FenceIndex {
             longest_way_m,
             has_schedules,
             has_dwell_times: fences.iter().any(|fence| fence.dwell_ms.is_some()),
-            parts: FenceTrees::new(&fences),
+            parts: FenceTrees::new(&fences, before),
             fences,
             has_speed_limits,
         }

@@ -9,13 +9,14 @@
 //! `cluster recover`, the meta group can use a revision a second time. The locks here guard only
 //! these caches, and no result depends on their content.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use meridian_geo_engine::{Fence, FenceIndex};
 use meridian_proto::v1;
 use prost::Message as _;
 
+use crate::shared_map::SharedMap;
 use crate::store::Reads;
 use crate::{keys, log};
 
@@ -68,7 +69,7 @@ impl FenceCatalog {
         // replica keeps it or the fence that it replaces: a replica that restarts finds only the
         // invalid record.
         match self.read(record) {
-            Some(stored) => _ = fences.insert(record.id.as_str().into(), stored),
+            Some(stored) => fences.insert(&record.id, stored),
             None => _ = fences.remove(record.id.as_str()),
         }
     }
@@ -114,7 +115,7 @@ struct PersistedFence {
 }
 
 /// By id.
-type Fences = BTreeMap<Arc<str>, Arc<PersistedFence>>;
+type Fences = SharedMap<Arc<PersistedFence>>;
 
 /// The fences after a change. Shards with the same fences share one set.
 #[derive(Debug, Default)]
@@ -173,7 +174,7 @@ impl FenceSet {
     /// The fences that `put` makes of these.
     fn after(self: &Arc<Self>, put: &log::PutFences, catalog: &FenceCatalog) -> FenceSet {
         let mut fences = match put.replace_all {
-            true => Fences::new(),
+            true => Fences::default(),
             false => self.fences.clone(),
         };
         for id in &put.removes {
@@ -244,7 +245,7 @@ impl FenceStore {
 
     /// The fences that have records of their own in `store`.
     pub(crate) fn of_records(store: &dyn Reads, catalog: FenceCatalog) -> Self {
-        let mut fences = Fences::new();
+        let mut fences = Fences::default();
         store.scan(keys::FENCE, &mut |_, value| {
             if let Ok(record) = log::FenceRecord::decode(value) {
                 catalog.insert(&record, &mut fences);
@@ -296,7 +297,7 @@ impl FenceStore {
             self.catalog.share(put.revision, set)
         });
         let after = self.with_set(set, put.revision);
-        let _built = after.index();
+        let _built = after.index_after(self.set.index.get().map(|index| &**index));
         let changed = self.set.changed_by(put).into_iter();
         let gone = changed.filter(|stored| after.get(&stored.record.id).is_none());
         let gone = gone.map(|stored| v1::FenceRef {
@@ -337,7 +338,11 @@ impl FenceStore {
     }
 
     pub(crate) fn ids(&self) -> Vec<Arc<str>> {
-        self.set.fences.keys().cloned().collect()
+        self.set
+            .fences
+            .iter()
+            .map(|(id, _)| Arc::clone(id))
+            .collect()
     }
 
     /// Keeps the fences for the shards of this node, so that none of them builds the set again.
@@ -365,7 +370,7 @@ impl FenceStore {
     /// Panics if a fence is listed under another id, or if the size is wrong.
     pub(crate) fn check(&self) {
         let mut bytes = 0;
-        for (id, stored) in &self.set.fences {
+        for (id, stored) in self.set.fences.iter() {
             assert_eq!(**id, *stored.record.id);
             bytes += bytes_in_log(&stored.record);
         }
@@ -375,10 +380,14 @@ impl FenceStore {
     /// The index of these fences.
     #[must_use]
     pub fn index(&self) -> Arc<FenceIndex> {
+        self.index_after(None)
+    }
+
+    fn index_after(&self, before: Option<&FenceIndex>) -> Arc<FenceIndex> {
         let build = || {
             let fences = self.set.fences.values();
             let fences = fences.map(|stored| Arc::clone(&stored.fence));
-            Arc::new(FenceIndex::new(fences.collect()))
+            Arc::new(FenceIndex::after(before, fences.collect()))
         };
         Arc::clone(self.set.index.get_or_init(build))
     }

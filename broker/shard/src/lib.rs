@@ -47,6 +47,7 @@ mod restored_moves;
 mod retained;
 mod session;
 mod shard;
+mod shared_map;
 pub mod standby;
 mod store;
 mod topic_pattern;

@@ -14,6 +14,7 @@ use meridian_geo_engine::KeySelection;
 use meridian_proto::v1;
 use serde::{Deserialize, Serialize};
 
+use crate::shared_map::SharedMap;
 use crate::store::{Reads, Writes};
 use crate::{DeviceKeys, keys, log};
 
@@ -73,7 +74,7 @@ pub fn change(key: String, vehicle: Option<&Vehicle>) -> log::VehicleChange {
     let json = vehicle.map(|vehicle| serde_json::to_vec(vehicle).expect("texts are JSON"));
     log::VehicleChange {
         key,
-        json: json.map(Into::into),
+        json: json.map(|json| json.into_boxed_slice().into()),
     }
 }
 
@@ -86,15 +87,16 @@ pub fn change_earlier(key: &str, until_ms: i64, vehicle: Option<&Vehicle>) -> lo
     let json = vehicle.map(|vehicle| serde_json::to_vec(&[vehicle]).expect("texts are JSON"));
     log::VehicleChange {
         key: format!("{key}{END_MARK}{until_ms}"),
-        json: json.map(Into::into),
+        json: json.map(|json| json.into_boxed_slice().into()),
     }
 }
 
 /// All vehicles, by the keys of their devices. A clone is cheap, and does not follow changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Vehicles {
-    by_key: Arc<BTreeMap<Arc<str>, Arc<Vehicle>>>,
-    earlier: Arc<BTreeMap<Arc<str>, Arc<EarlierVehicles>>>,
+    by_key: SharedMap<Arc<Vehicle>>,
+    earlier: SharedMap<Arc<EarlierVehicles>>,
+    earlier_count: usize,
     revision: u64,
     /// See `Settings.devices_by_tenant`.
     pub(crate) by_tenant: bool,
@@ -135,22 +137,23 @@ impl Vehicles {
         {
             return self.set_earlier(key, until_ms, json);
         }
-        let by_key = Arc::make_mut(&mut self.by_key);
         match json.and_then(|json| serde_json::from_slice::<Vehicle>(json).ok()) {
-            Some(vehicle) => by_key.insert(key.into(), Arc::new(vehicle)),
-            None => by_key.remove(key),
-        };
+            Some(vehicle) => self.by_key.insert(key, Arc::new(vehicle)),
+            None => _ = self.by_key.remove(key),
+        }
     }
 
     fn set_earlier(&mut self, key: &str, until_ms: i64, json: Option<&[u8]>) {
-        let by_key = Arc::make_mut(&mut self.earlier);
-        let earlier = Arc::make_mut(by_key.entry(key.into()).or_default());
+        let mut shared = self.earlier.remove(key).unwrap_or_default();
+        let earlier = Arc::make_mut(&mut shared);
+        self.earlier_count -= earlier.len();
         match json.and_then(|json| serde_json::from_slice::<[Vehicle; 1]>(json).ok()) {
             Some([vehicle]) => earlier.insert(until_ms, Arc::new(vehicle)),
             None => earlier.remove(&until_ms),
         };
-        if earlier.is_empty() {
-            by_key.remove(key);
+        self.earlier_count += earlier.len();
+        if !earlier.is_empty() {
+            self.earlier.insert(key, shared);
         }
     }
 
@@ -199,6 +202,21 @@ impl Vehicles {
             .map(|(key, earlier)| (&**key, &**earlier))
     }
 
+    /// Like [`Vehicles::all_earlier`], among the selected keys.
+    pub fn earlier_among(
+        &self,
+        keys: &KeySelection,
+    ) -> impl Iterator<Item = (&str, &EarlierVehicles)> {
+        let found = keys.walk("", |from| self.earlier.since(from));
+        found.map(|(key, earlier)| (&**key, &**earlier))
+    }
+
+    /// Number of the earlier descriptions of all devices.
+    #[must_use]
+    pub fn earlier_count(&self) -> usize {
+        self.earlier_count
+    }
+
     /// The vehicle of the device with this key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Arc<Vehicle>> {
@@ -207,8 +225,7 @@ impl Vehicles {
 
     /// The vehicles behind the key `after`, by key. An empty key comes before all.
     pub fn after(&self, after: &str) -> impl Iterator<Item = (&str, &Vehicle)> + use<'_> {
-        let behind = (Bound::Excluded(after), Bound::Unbounded);
-        let vehicles = self.by_key.range::<str, _>(behind);
+        let vehicles = self.by_key.since(Bound::Excluded(after));
         vehicles.map(|(key, vehicle)| (&**key, &**vehicle))
     }
 
@@ -218,9 +235,7 @@ impl Vehicles {
         keys: &KeySelection,
         after: &str,
     ) -> impl Iterator<Item = (&str, &Vehicle)> {
-        let vehicles = keys.walk(after, |from| {
-            self.by_key.range::<str, _>((from, Bound::Unbounded))
-        });
+        let vehicles = keys.walk(after, |from| self.by_key.since(from));
         vehicles.map(|(key, vehicle)| (&**key, &**vehicle))
     }
 

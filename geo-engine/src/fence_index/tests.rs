@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-fn circle(id: usize, regions: &[&str]) -> Arc<Fence> {
+pub(super) fn circle(id: usize, regions: &[&str]) -> Arc<Fence> {
     let feature = json!({
         "type": "Feature", "id": format!("f{id}"),
         "properties": { "radius_m": 500, "regions": regions },
@@ -13,7 +13,7 @@ fn circle(id: usize, regions: &[&str]) -> Arc<Fence> {
     Arc::new(Fence::from_record(&feature.to_string(), 1, true).expect("a fence"))
 }
 
-fn at(lat: f64) -> Coordinate {
+pub(super) fn at(lat: f64) -> Coordinate {
     Coordinate::from_degrees(lat, 25.0).expect("a place")
 }
 

@@ -10,10 +10,11 @@ use meridian_auth::{Scope, Tenant};
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_core::shards::CommandRefusal;
-use meridian_geo_engine::key_prefix;
+use meridian_geo_engine::KeySelection;
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
+use meridian_queries::selected_keys::keys_of_scope;
 use meridian_shard::history::{DAY_MS, DEFAULT_RULES};
 use meridian_shard::log;
 use meridian_shard::vehicles::{self, Vehicles};
@@ -106,13 +107,23 @@ pub(super) async fn change_with_past(
     let regions = reported_regions(node, scope, &changes, correction.is_some()).await?;
     let (known, now_ms) = (all(node), runtime::wall_ms());
     let prefixes = scope.tenant().map(|tenant| key_prefixes(node, tenant));
+    let own = keys_of_scope(node, scope);
     let history = node.cluster.agreed.settings().in_log().history;
     let plan = move || {
         let keeps_present = correction
             .as_ref()
             .is_some_and(|past| past.until_ms.is_some());
+        let is_full = known.earlier_count() >= EARLIER_MAX;
+        let of_tenant = |prefixes: &HashSet<String>| -> usize {
+            let own = KeySelection::new(prefixes.iter().map(String::as_str), false);
+            known
+                .earlier_among(&own)
+                .map(|(_, earlier)| earlier.len())
+                .sum()
+        };
         let plan = PastPlan {
-            has_room: has_room_for_earlier(&known, &prefixes.unwrap_or_default()),
+            has_room: !is_full && prefixes.as_ref().map_or(0, of_tenant) < EARLIER_OF_TENANT_MAX,
+            swept: if is_full { KeySelection::ALL } else { own },
             known,
             regions,
             now_ms,
@@ -204,17 +215,6 @@ fn key_prefixes(node: &Node, tenant: &Tenant) -> HashSet<String> {
     let keys = node.cluster.agreed.device_keys();
     let prefixes = tenant.regions.iter().filter_map(|name| keys.prefix(name));
     prefixes.map(str::to_owned).collect()
-}
-
-fn has_room_for_earlier(known: &Vehicles, tenant_prefixes: &HashSet<String>) -> bool {
-    let (mut of_all, mut of_tenant) = (0, 0);
-    for (key, earlier) in known.all_earlier() {
-        of_all += earlier.len();
-        if key_prefix(key).is_some_and(|prefix| tenant_prefixes.contains(prefix)) {
-            of_tenant += earlier.len();
-        }
-    }
-    of_all < EARLIER_MAX && of_tenant < EARLIER_OF_TENANT_MAX
 }
 
 /// Keeps one tenant from using up the room of all.

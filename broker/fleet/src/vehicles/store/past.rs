@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use meridian_geo_engine::KeySelection;
 use meridian_shard::log;
 use meridian_shard::vehicles::{EarlierVehicles, Vehicle, Vehicles, change_earlier};
 
@@ -40,15 +41,20 @@ pub(super) struct PastPlan {
     pub(super) has_room: bool,
     /// The history has no events before this time.
     pub(super) expired_ms: i64,
+    /// The devices whose expired descriptions are deleted.
+    pub(super) swept: KeySelection,
 }
 
 impl PastPlan {
     /// The changes of earlier descriptions that go with these new descriptions.
     pub(super) fn changes(&self, present: &[log::VehicleChange]) -> Vec<log::VehicleChange> {
-        let expired = self.known.all_earlier().flat_map(|(key, earlier)| {
-            let ended = earlier.range(..self.expired_ms);
-            ended.map(move |(until_ms, _)| change_earlier(key, *until_ms, None))
-        });
+        let expired = self
+            .known
+            .earlier_among(&self.swept)
+            .flat_map(|(key, earlier)| {
+                let ended = earlier.range(..self.expired_ms);
+                ended.map(move |(until_ms, _)| change_earlier(key, *until_ms, None))
+            });
         let mut changes = Vec::from_iter(expired.take(EXPIRED_MAX + present.len()));
         for log::VehicleChange { key, json } in present {
             let read = |json| serde_json::from_slice(json).expect("this node has written it");
@@ -161,6 +167,7 @@ mod tests {
             correction: None,
             has_room: true,
             expired_ms: 0,
+            swept: KeySelection::ALL,
         };
         for driver in drivers.chars() {
             put(&mut plan, driver);
@@ -241,7 +248,7 @@ mod tests {
         let mut plan = after_shifts("A");
         (plan.has_room, plan.regions) = (false, HashMap::new());
         put(&mut plan, '-');
-        assert_eq!(plan.known.all_earlier().count(), 0);
+        assert_eq!(plan.known.earlier_count(), 0);
     }
 
     #[test]
