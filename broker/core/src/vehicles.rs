@@ -57,7 +57,7 @@ impl FleetDescriptions {
             .at(&alert.region, &alert.device, alert.ts_ms);
         v1::Alert {
             vehicle: vehicle.and_then(|vehicle| vehicle.in_alert()).map(Box::new),
-            previous_in_other_region: false,
+            previous_in_other_region: None,
             severity: Some(self.severity_of(alert).as_str().to_owned()),
             ..alert.clone()
         }

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use meridian_auth::{Scope, VisibleRegions};
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
+use meridian_shard::history::TrackReader;
 use meridian_shard::log::event::Body;
 
 /// An event as `scope` sees it, if at all.
@@ -43,10 +44,27 @@ pub fn shown_alert(node: &Node, scope: &Scope, mut alert: Alert) -> Option<Alert
     (!is_hidden).then_some(alert)
 }
 
+/// Whether [`locate_previous`] could let `scope` see more of an alert.
+pub(crate) fn has_unlocated_previous(scope: &Scope, alert: &Alert) -> bool {
+    alert.previous.is_some()
+        && alert.previous_in_other_region.is_none()
+        && scope.has_region(&alert.region)
+        && !scope.has_all_regions()
+}
+
+/// Finds the region of `previous` in the track of the device. Release 0.3 has not noted it.
+pub(crate) fn locate_previous(track: &TrackReader<'_>, alert: &mut Alert) {
+    let point = alert
+        .previous
+        .as_ref()
+        .and_then(|fix| track.last_accepted(fix.ts_ms));
+    alert.previous_in_other_region = point.map(|point| *point.region != *alert.region);
+}
+
 /// Removes the place in the former region. An alert does not name that region, so only a scope with
-/// all regions keeps the place.
+/// all regions keeps the place. A place whose region is not known counts as such a place.
 pub(crate) fn hide_previous(scope: &Scope, alert: &mut Alert) {
-    if alert.previous_in_other_region && !scope.has_all_regions() {
+    if alert.previous_in_other_region != Some(false) && !scope.has_all_regions() {
         alert.previous = None;
     }
 }
@@ -71,10 +89,10 @@ impl FenceAudience {
         };
         match node.cluster.meta.lock().fences().get(&named.id) {
             Some((_, fence)) if fence.applies_in(&alert.region) => Self::All,
-            Some((_, fence)) if alert.previous_in_other_region || fence.rev() == named.rev => {
+            Some((_, fence)) if alert.previous_in_other_region() || fence.rev() == named.rev => {
                 Self::Regions(fence.regions().iter().map(ToString::to_string).collect())
             }
-            None if alert.previous_in_other_region => Self::Regions(Vec::new()),
+            None if alert.previous_in_other_region() => Self::Regions(Vec::new()),
             _ => Self::All,
         }
     }
@@ -106,6 +124,23 @@ mod tests {
     use meridian_proto::v1;
 
     use super::*;
+
+    #[test]
+    fn a_scope_with_regions_sees_only_a_previous_place_that_is_known_to_be_in_the_same_region() {
+        let hel = Scope::of_owner(None, &VisibleRegions::only(["hel".to_owned()]));
+        for (is_other, is_shown) in [(Some(false), true), (Some(true), false), (None, false)] {
+            let mut alert = v1::Alert {
+                region: "hel".to_owned(),
+                previous: Some(v1::Position::default()),
+                previous_in_other_region: is_other,
+                ..Default::default()
+            };
+            hide_previous(Scope::cluster(), &mut alert);
+            assert_eq!(has_unlocated_previous(&hel, &alert), is_other.is_none());
+            hide_previous(&hel, &mut alert);
+            assert_eq!(alert.previous.is_some(), is_shown);
+        }
+    }
 
     #[test]
     fn a_scope_with_regions_covers_only_their_events_and_no_messages() {

@@ -16,7 +16,7 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::covered::hide_previous;
+use crate::covered::{has_unlocated_previous, hide_previous, locate_previous};
 use crate::history::{HistoryQueryError, events, stored};
 
 /// The alert about a stop may have a later time than the departure after it, if the clock has
@@ -198,6 +198,11 @@ fn alert_steps(
 ) -> Vec<(i64, TripStep)> {
     let (mut steps, mut last_ms) = (Vec::new(), i64::MAX);
     past.visit_alerts(times, &mut |mut alert| {
+        if alert.r#type == AlertKind::DeviceMoving.as_str()
+            && has_unlocated_previous(&regions.scope, &alert)
+        {
+            locate_previous(past, &mut alert);
+        }
         hide_previous(&regions.scope, &mut alert);
         let step = alert_step(&alert).filter(|_| regions.has(&alert.region));
         if matches!(step, Some((_, TripStep::Moving { from })) if from.ts > until_ms) {
@@ -228,7 +233,9 @@ fn step(event: &log::Event, device: &str, regions: &TripRegions) -> Option<(i64,
             ))
         }
         log::event::Body::Alert(alert) if concerns(&alert.device, &alert.region) => {
-            alert_step(alert)
+            let mut alert = alert.clone();
+            hide_previous(&regions.scope, &mut alert);
+            alert_step(&alert)
         }
         _ => None,
     }

@@ -325,7 +325,7 @@ mod tests {
             trip_started_ts_ms: Some(1),
             trip_m: number,
             severity: Some("critical".to_owned()),
-            previous_in_other_region: false,
+            previous_in_other_region: None,
             vehicle: Some(Box::new(v1::VehicleRef {
                 name: Some(text()),
                 plate: Some(text()),

@@ -242,7 +242,7 @@ impl From<AlertFields> for Alert {
             trip_started_ts_ms: alert.trip_started_ts,
             trip_m: alert.trip_m,
             severity: alert.severity,
-            previous_in_other_region: false,
+            previous_in_other_region: None,
             vehicle: alert.vehicle.map(vehicle).map(Box::new),
             received_ts_ms: alert.received_ts,
         }

@@ -10,7 +10,7 @@ use meridian_shard::{Offset, log};
 
 use super::event_log::ShardEventLog;
 use super::{HistoryQueryError, events, stored};
-use crate::covered::shown_alert;
+use crate::covered::{has_unlocated_previous, locate_previous, shown_alert};
 
 /// The shard and the offset in the id of an event.
 pub fn place_in_id(event_id: &str) -> Option<(&str, Offset)> {
@@ -32,7 +32,15 @@ pub async fn by_id(
     let mut found = None;
     if is_ready {
         let shard = shard.to_owned();
-        let read = stored::read(node, move |history| history.alert(&shard, offset.0));
+        let (scope, rule) = (scope.clone(), node.cluster.agreed.device_keys());
+        let read = stored::read(node, move |history| {
+            let mut alert = history.alert(&shard, offset.0)?;
+            if has_unlocated_previous(&scope, &alert) {
+                let key = rule.key(&alert.region, &alert.device).into_owned();
+                locate_previous(&history.of_device(&key), &mut alert);
+            }
+            Some(alert)
+        });
         found = read.await?.filter(has_id);
     }
     if found.is_none() {

@@ -23,15 +23,15 @@ pub async fn page<T: Send + 'static>(
     request: HistoryRequest,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<EventPage<T>, HistoryQueryError> {
-    let (own_node, scope) = (Arc::clone(node), scope.clone());
-    let pick = move |event: &log::Event| match shown_event(&own_node, &scope, event.body.as_ref()?)?
-    {
-        Cow::Borrowed(_) => pick(event),
-        Cow::Owned(part) => pick(&log::Event {
-            body: Some(part),
-            ..event.clone()
-        }),
-    };
+    let (own_node, reader) = (Arc::clone(node), scope.clone());
+    let pick =
+        move |event: &log::Event| match shown_event(&own_node, &reader, event.body.as_ref()?)? {
+            Cow::Borrowed(_) => pick(event),
+            Cow::Owned(part) => pick(&log::Event {
+                body: Some(part),
+                ..event.clone()
+            }),
+        };
     let HistoryRequest { range, limit, .. } = request;
     let given = request.cursor.as_deref();
     let newest_first = request.order == EventOrder::NewestFirst;
@@ -41,7 +41,7 @@ pub async fn page<T: Send + 'static>(
         cursor => cursor.and_then(|cursor| StoredCursor::read(cursor, newest_first)),
     };
     if let Some(cursor) = cursor {
-        return stored::page(node, request, cursor, pick).await;
+        return stored::page(node, scope, request, cursor, pick).await;
     }
     let map = node.shards.map();
     let shards = map.founding()..=map.names().len();

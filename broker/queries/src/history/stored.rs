@@ -11,9 +11,10 @@ use meridian_auth::Scope;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
-use meridian_shard::log;
+use meridian_shard::{DeviceKeys, log};
 
 use super::{EventPage, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange};
+use crate::covered::{has_unlocated_previous, locate_previous};
 use crate::device_states::DeviceStates;
 use crate::gaps::readable_shards;
 use crate::history::events::{Pick, cursor_places};
@@ -24,6 +25,8 @@ use crate::questions::{QueryFailure, end_of_events, read_all, wait_for_outlines}
 const CURSORS: [&str; 2] = ["after.", "before."];
 /// Alerts of a fence or of all devices that one answer looks at.
 const ALERTS_MAX: usize = 50_000;
+/// A look into a track counts as so many alerts.
+const TRACK_LOOKUP_COST: usize = 25;
 
 /// Where a page begins.
 #[derive(Debug, PartialEq)]
@@ -201,6 +204,7 @@ pub async fn keys_of(
 /// One page of the results of `pick`. `cursor` replaces the cursor and the order of `request`.
 pub(crate) async fn page<T: Send + 'static>(
     node: &Node,
+    scope: &Scope,
     request: HistoryRequest,
     cursor: StoredCursor,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
@@ -212,8 +216,11 @@ pub(crate) async fn page<T: Send + 'static>(
         .iter()
         .map(|shard| (shard.name.clone(), end_of(shard.index.at())));
     let ends: Vec<(String, u64)> = ends.collect();
+    let (scope, rule) = (scope.clone(), node.cluster.agreed.device_keys());
     let find = move |history: &HistoryReader<'_>| {
         let mut search = EventSearch {
+            scope,
+            rule,
             places: cursor.places(request.range),
             is_reverse: cursor.is_reverse,
             ends,
@@ -245,6 +252,8 @@ pub(crate) async fn page<T: Send + 'static>(
 }
 
 struct EventSearch<'a, T> {
+    scope: Scope,
+    rule: DeviceKeys,
     places: [EventPlace; 2],
     is_reverse: bool,
     /// By shard: the first offset that is too new.
@@ -310,9 +319,15 @@ impl<T> EventSearch<'_, T> {
 
     fn in_alerts(&mut self, history: &HistoryReader<'_>, of: AlertsOf<'_>, mut visits_left: usize) {
         let [from, to] = self.places.clone();
-        history.alerts(of, &from..&to, self.is_reverse, &mut |alert| {
+        let own = self.rule.selection(self.scope.regions().names());
+        history.alerts_among(of, &own, &from..&to, self.is_reverse, &mut |mut alert| {
             let place = EventPlace::of(&alert);
             visits_left -= 1;
+            if has_unlocated_previous(&self.scope, &alert) {
+                let key = self.rule.key(&alert.region, &alert.device).into_owned();
+                locate_previous(&history.of_device(&key), &mut alert);
+                visits_left = visits_left.saturating_sub(TRACK_LOOKUP_COST);
+            }
             if visits_left == 0 {
                 self.stopped_at = Some(place.clone());
             }

@@ -18,6 +18,7 @@ mod import;
 pub(crate) mod keys;
 mod last_point;
 mod open_block;
+mod own_alerts;
 mod periods;
 pub(crate) mod point;
 mod reader;

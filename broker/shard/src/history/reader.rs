@@ -8,11 +8,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
-use meridian_geo_engine::DeviceRecord;
+use meridian_geo_engine::{DeviceRecord, KeySelection};
 use meridian_proto::v1;
 use prost::Message;
 
 use super::keys::{self, EventPlace, LAST_MS, day_of, hour_of};
+use super::own_alerts::{KeyedRows, OwnAlerts};
 use super::point::{PointRole, TrackPoint};
 use super::{block, open_block, track};
 use crate::keys::{DEVICE, HISTORY_DAY, named};
@@ -155,6 +156,18 @@ impl<'a> HistoryReader<'a> {
         is_reverse: bool,
         visit: &mut dyn FnMut(v1::Alert) -> bool,
     ) {
+        self.alerts_among(of, &KeySelection::ALL, places, is_reverse, visit);
+    }
+
+    /// Like [`HistoryReader::alerts`]. Of a fence or the fleet, it reads only those of `devices`.
+    pub fn alerts_among(
+        &self,
+        of: AlertsOf<'_>,
+        devices: &KeySelection,
+        places: Range<&EventPlace>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(v1::Alert) -> bool,
+    ) {
         let (kind, name) = match of {
             AlertsOf::Device(device) => (keys::ALERT, device),
             AlertsOf::Fence(fence) => (keys::BY_FENCE, fence),
@@ -164,8 +177,14 @@ impl<'a> HistoryReader<'a> {
             let prefix = keys::of_name(day, kind, name);
             let mut rest = places.start.key(kind, name).max(prefix.clone())
                 ..places.end.key(kind, name).min(keys::behind(&prefix));
+            let read =
+                |keys: &mut Range<Vec<u8>>, is_reverse| self.next_rows(&shards, keys, is_reverse);
+            let mut own = OwnAlerts::new(devices, (day, kind, name), is_reverse);
             while !rest.is_empty() {
-                let rows = self.next_rows(&shards, &mut rest, is_reverse);
+                let rows = match of {
+                    AlertsOf::Device(_) => read(&mut rest, is_reverse),
+                    _ => own.next_rows(&mut rest, &read),
+                };
                 if kind != keys::ALERT {
                     self.read_ahead(&|| {
                         let indexed = rows.iter();
@@ -230,7 +249,7 @@ impl<'a> HistoryReader<'a> {
         shards: &[usize],
         rest: &mut Range<Vec<u8>>,
         is_reverse: bool,
-    ) -> Vec<(Vec<u8>, Vec<Vec<u8>>)> {
+    ) -> KeyedRows {
         let mut rows: BTreeMap<Vec<u8>, Vec<Vec<u8>>> = BTreeMap::new();
         for at in shards {
             let mut count = 0;

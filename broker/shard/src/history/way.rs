@@ -101,7 +101,8 @@ fn departure_within(alert: &v1::Alert, way_ms: i64) -> i64 {
 /// Begins or ends the trip with an alert. The one that ends it gets its beginning and its length.
 /// `infers_unseen` is that of the shard's settings.
 pub(crate) fn follow(way: &mut log::Way, alert: &mut v1::Alert, infers_unseen: bool) {
-    alert.previous_in_other_region = way.has_changed_region && alert.previous.is_some();
+    let is_known = way.region_checksum != 0 && alert.previous.is_some();
+    alert.previous_in_other_region = is_known.then_some(way.has_changed_region);
     if alert.r#type == AlertKind::DeviceMoving.as_str() {
         way.trip_started_ms = Some(match infers_unseen {
             true => departure_ms(alert),
