@@ -19,6 +19,7 @@ DEVICES = 10_000
 VEHICLES = USERS = RULES = 20_000
 OVERLAPPING_FENCES = 1000
 FENCES = 40_000
+ALERT_RULES = 20
 MESSAGE_FIXES = 21_000
 HASH = "$6$" + "A" * 16 + "$" + "A" * 86 + "=="
 
@@ -107,6 +108,19 @@ def rules(tenant: Tenant) -> Use:
     return use
 
 
+def alert_rules(tenant: Tenant) -> Use:
+    """alarms of 2,000 devices under 20 rules with 1,000 patterns each"""
+    # Only the last pattern matches, so each alarm is compared with all.
+    patterns = [f"*x{number}*" for number in range(999)] + ["d*"]
+    for number in range(ALERT_RULES):
+        tenant.call("PUT", f"alert-rules/r{number}", {
+            "name": f"Rule {number}", "types": ["alarm"], "devices": patterns, "interval_s": 1,
+            "recipients": [{"channel": "page"}]})
+    return lambda turn: tenant.publish(
+        [(tenant.topic(f"d{number}"), fix(time.time(), alarm=("sos", "vibration")[turn % 2]))
+         for number in range(2000)])
+
+
 def vehicles(tenant: Tenant) -> Use:
     """import 20,000 vehicles"""
     files = [vehicle_file(tenant, driver) for driver in "AB"]
@@ -172,5 +186,5 @@ def erasure(tenant: Tenant) -> Use:
 
 FEATURES: dict[str, Callable[[Tenant], Use]] = {
     feature.__name__.replace("_", "-"): feature
-    for feature in (long_messages, overlap, fences, wrong_files, users, rules, vehicles, groups,
-                    lists, past, reports, jobs, retained, erasure)}
+    for feature in (long_messages, overlap, fences, wrong_files, users, rules, alert_rules,
+                    vehicles, groups, lists, past, reports, jobs, retained, erasure)}

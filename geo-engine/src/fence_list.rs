@@ -3,7 +3,7 @@
 //! `JSON or KML ─► **list** ─► ids and texts of valid fences`.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use crate::fence::Fence;
 use crate::fence_error::{FenceError, FenceFault, Result};
@@ -54,7 +54,7 @@ pub fn read_features<'a>(
     features: impl Iterator<Item = Result<Cow<'a, str>>>,
     prepare: impl Fn(&mut JsonMembers<'_>, &str) -> Result<bool>,
 ) -> impl Iterator<Item = std::result::Result<(String, String), WrongFeature>> {
-    let mut indexes: HashMap<Box<str>, usize> = HashMap::new();
+    let mut indexes: BTreeMap<Box<str>, usize> = BTreeMap::new();
     features.enumerate().map(move |(index, text)| {
         let place = format!("/features/{index}");
         let text = text.and_then(|text| check_feature_size(&text, &place).map(|()| text));

@@ -20,6 +20,27 @@ pub struct FenceOverlap {
     pub place: [f64; 2],
 }
 
+impl Fence {
+    /// West, south, east and north of one box around all its boxes, in 1e-7 degree.
+    #[must_use]
+    pub fn extent_e7(&self) -> [i32; 4] {
+        let boxes = self
+            .parts
+            .iter()
+            .flat_map(|part| part.bounds(self.hysteresis_m));
+        boxes.fold([i32::MAX, i32::MAX, i32::MIN, i32::MIN], |all, bounds| {
+            let [west, south] = bounds.lower().map(|units| units as i32);
+            let [east, north] = bounds.upper().map(|units| units as i32);
+            [
+                all[0].min(west),
+                all[1].min(south),
+                all[2].max(east),
+                all[3].max(north),
+            ]
+        })
+    }
+}
+
 /// The place at which the most of these fences overlap.
 pub fn deepest_overlap(fences: impl Iterator<Item = impl Deref<Target = Fence>>) -> FenceOverlap {
     // The western and eastern sides of the boxes: longitude, change of the depth, and latitudes.

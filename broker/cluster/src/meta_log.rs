@@ -275,9 +275,22 @@ impl MetaLog {
     ///
     /// # Errors
     /// [`CommandRefusal`].
-    pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
+    pub async fn change(&self, mut entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
         let deadline = runtime::now() + CHANGE_TIMEOUT;
         let bytes = entry.encoded_len();
+        // An import is not kept beside its encoding, from which a further attempt can read it.
+        let is_import = entry.put_fences.is_some()
+            || entry.change_vehicles.is_some()
+            || entry.change_accounts.is_some();
+        if is_import && entry.replaces.is_none() && self.group.status().leader == Some(self.id) {
+            let command = self.stamped(entry);
+            match self.propose(command.clone()).await {
+                Err(CommandRefusal::Unavailable) => {}
+                done => return done,
+            }
+            let decoded = long_copy(bytes, || log::MetaEntry::decode(command));
+            entry = decoded.expect("this node has encoded it");
+        }
         let copy = || long_copy(bytes, || entry.clone());
         let changed = loop {
             let tried = match self.group.status().leader {
@@ -328,17 +341,22 @@ impl MetaLog {
         }
         let moves_facts =
             (entry.move_facts || entry.fact.is_some()) && !self.lock().facts_are_moved();
+        let reply = self.propose(self.stamped(entry)).await?;
+        if moves_facts {
+            tracing::info!("The facts of the cluster have the new log format");
+        }
+        Ok(reply)
+    }
+
+    /// The bytes of an entry, with the present time.
+    fn stamped(&self, mut entry: log::MetaEntry) -> Bytes {
         entry.proposed_at_ms = self.clock.lock().stamp();
-        let bytes = entry.encoded_len();
-        let command = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
-        let proposed = self.group.propose(command);
-        match runtime::timeout(CHANGE_TIMEOUT, proposed).await {
-            Ok(Ok(reply)) => {
-                if moves_facts {
-                    tracing::info!("The facts of the cluster have the new log format");
-                }
-                reply.ok_or(CommandRefusal::Unknown)
-            }
+        long_copy(entry.encoded_len(), move || entry.encode_to_vec().into())
+    }
+
+    async fn propose(&self, command: Bytes) -> Result<MetaReply, CommandRefusal> {
+        match runtime::timeout(CHANGE_TIMEOUT, self.group.propose(command)).await {
+            Ok(Ok(reply)) => reply.ok_or(CommandRefusal::Unknown),
             Ok(Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace)) => {
                 Err(CommandRefusal::Unavailable)
             }

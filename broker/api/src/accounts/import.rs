@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::{Extension, Json};
-use meridian_access::ClusterRule;
 use meridian_auth::ClusterUser;
 use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
@@ -18,6 +17,7 @@ use super::access::AccountAccess;
 use super::fields::{self, ID_BYTES_MAX};
 use super::plan::{AccountPlan, PlannedRule};
 use super::rules::{AccessRuleBody, DenyOthers};
+use super::user_list::UserList;
 use super::users::{WantedUser, read_grant, read_hash, settle_tenant};
 use super::{limits, store};
 use crate::access::recording::AuditedObject;
@@ -80,25 +80,31 @@ pub(crate) struct ImportedAccounts {
     users_in_file: usize,
     /// The changed users that have a role, or had one, for the audit log.
     #[serde(skip)]
-    roles: Vec<String>,
+    roles: String,
+    #[serde(skip)]
+    role_count: usize,
 }
 
 /// A valid import.
 #[derive(Default)]
 pub(super) struct CheckedImport {
     tenant: Option<String>,
-    users: BTreeMap<String, WantedUser>,
+    /// Sorted by name.
+    users: Vec<(Box<str>, WantedUser)>,
     keeps_existing: bool,
-    rules: BTreeMap<String, Arc<PlannedRule>>,
-    /// The beginning of the ids whose rules are replaced.
-    replaced: Option<String>,
+    rules: BTreeMap<RuleHash, Arc<PlannedRule>>,
+    /// The beginning of the ids of the rules.
+    set: String,
+    replaces_set: bool,
 }
 
+type RuleHash = [u8; ID_DIGITS / 2];
+
 impl CheckedImport {
-    pub(super) fn of_users(users: BTreeMap<String, WantedUser>, tenant: Option<&str>) -> Self {
+    pub(super) fn of_users(users: UserList, tenant: Option<&str>) -> Self {
         CheckedImport {
             tenant: tenant.map(str::to_owned),
-            users,
+            users: users.sorted(),
             ..CheckedImport::default()
         }
     }
@@ -116,14 +122,15 @@ impl CheckedImport {
         }
         let tenant = given.tenant.as_deref().or(access.tenant_name());
         let set = tenant.map_or_else(|| set.to_owned(), |tenant| format!("{tenant}:{set}"));
-        let replaces = given.rule_set.is_some() && given.rules.is_some();
         let mut checked = CheckedImport {
             tenant: tenant.map(str::to_owned),
-            users: BTreeMap::new(),
+            users: Vec::new(),
             keeps_existing: given.keep_existing == Some(true),
             rules: BTreeMap::new(),
-            replaced: replaces.then(|| format!("{set}.")),
+            set: format!("{set}."),
+            replaces_set: given.rule_set.is_some() && given.rules.is_some(),
         };
+        let mut list = UserList::with_capacity(json_items(users).take(users_max).count());
         for (place, user) in json_items(users).enumerate() {
             let at = format!("/users/{place}");
             let user: UserToImport = request::part(user, &at)?;
@@ -134,11 +141,13 @@ impl CheckedImport {
                 hash: Some(read_hash(&user.password_hash, &at)?),
                 grant: read_grant(&user.name, rights, &at)?,
             };
-            if checked.users.insert(user.name, wanted).is_some() {
-                let detail = "an earlier user has the same name";
-                return Err(HttpProblem::invalid(format!("{at}/name"), detail));
-            }
+            list.push(user.name, wanted);
         }
+        if let Some(place) = list.first_repetition() {
+            let detail = "an earlier user has the same name";
+            return Err(HttpProblem::invalid(format!("/users/{place}/name"), detail));
+        }
+        checked.users = list.sorted();
         for (place, rule) in json_items(rules).enumerate() {
             let at = format!("/rules/{place}");
             let rule: AccessRuleBody = request::part(rule, &at)?;
@@ -148,13 +157,19 @@ impl CheckedImport {
             }
             let rule = rule.checked(tenant, &at)?;
             let hash = digest(&SHA256, rule.json().as_bytes());
-            let start = hash.as_ref().iter().take(ID_DIGITS / 2);
-            let number = start.fold(0, |number: u128, byte| (number << 8) | u128::from(*byte));
-            let id = format!("{set}.{number:0ID_DIGITS$x}");
-            checked.rules.insert(id, rule);
+            checked
+                .rules
+                .insert(std::array::from_fn(|at| hash.as_ref()[at]), rule);
             limits::check_imported("access rules", checked.rules.len(), rules_max)?;
         }
         Ok(checked)
+    }
+
+    fn rule_id(&self, hash: &RuleHash) -> String {
+        let number = hash
+            .iter()
+            .fold(0, |number: u128, byte| (number << 8) | u128::from(*byte));
+        [self.set.as_str(), &format!("{number:0ID_DIGITS$x}")].concat()
     }
 
     /// The record that the user `name` gets, if it had `former`.
@@ -186,13 +201,18 @@ impl CheckedImport {
         access: &AccountAccess,
     ) -> Result<(AccountPlan, ImportedAccounts), HttpProblem> {
         let broker = &access.api.node.broker;
-        let (auth, rules) = (&broker.auth, broker.access.cluster());
+        let auth = &broker.auth;
         access.owner(self.tenant.as_deref(), "/tenant")?;
-        let mut names = BTreeSet::new();
+        let is_given = |name: &str| {
+            self.users
+                .binary_search_by(|(one, _)| (**one).cmp(name))
+                .is_ok()
+        };
         let (mut plan, mut result) = (AccountPlan::default(), ImportedAccounts::default());
-        for (name, wanted) in &self.users {
-            let name = &access.user_name(name);
-            if !names.insert(name.clone()) {
+        plan.users.reserve_exact(self.users.len());
+        for (given, wanted) in &self.users {
+            let name = &access.user_name(given);
+            if **name != **given && is_given(name) && access.user_name(name) == *name {
                 let detail = format!("two users have the name {name}");
                 return Err(HttpProblem::invalid("/users", detail));
             }
@@ -213,25 +233,37 @@ impl CheckedImport {
             let grant = wanted.grant.as_ref().and_then(Option::as_ref);
             if had_role || grant.is_some() {
                 let role = grant.map_or("none", |grant| grant.role.as_str());
-                result.roles.push(format!("{name}={role}"));
+                result.roles.extend([" ", name, "=", role]);
+                result.role_count += 1;
             }
             plan.users.push((name.clone(), user));
         }
-        for (id, rule) in &self.rules {
-            let is_same = rules.get(id).map(|former| former.json() == rule.json());
-            if result.rules.count(is_same) {
-                plan.rules.push((id.clone(), Some(Arc::clone(rule))));
+        result.rules = self.plan_rules(access, &mut plan);
+        Ok((plan, result))
+    }
+
+    fn plan_rules(&self, access: &AccountAccess, plan: &mut AccountPlan) -> ImportedRecords {
+        let (rules, mut result) = (
+            access.api.node.broker.access.cluster(),
+            ImportedRecords::default(),
+        );
+        let mut gone = BTreeSet::new();
+        if self.replaces_set {
+            let of_set = rules.find("", usize::MAX, |id, _| id.starts_with(&self.set));
+            gone.extend(of_set.into_iter().map(|(id, _)| id));
+        }
+        plan.rules.reserve_exact(self.rules.len());
+        for (hash, rule) in &self.rules {
+            let id = self.rule_id(hash);
+            gone.remove(id.as_str());
+            if result.count(rules.get(&id).map(|former| former.json() == rule.json())) {
+                plan.rules.push((id, Some(Arc::clone(rule))));
             }
         }
-        if let Some(set) = &self.replaced {
-            let is_gone =
-                |id: &str, _: &ClusterRule| id.starts_with(set) && !self.rules.contains_key(id);
-            let gone = rules.find("", usize::MAX, is_gone);
-            result.rules.removed = gone.len();
-            let removals = gone.into_iter().map(|(id, _)| (id.to_string(), None));
-            plan.rules.extend(removals);
-        }
-        Ok((plan, result))
+        result.removed = gone.len();
+        plan.rules
+            .extend(gone.into_iter().map(|id| (id.to_string(), None)));
+        result
     }
 }
 
@@ -243,8 +275,8 @@ impl ImportedAccounts {
             users.added, users.changed, rules.added, rules.changed, rules.removed
         );
         if !self.roles.is_empty() {
-            let (count, roles) = (self.roles.len(), self.roles.join(" "));
-            object.push_str(&format!("; roles ({count}): {roles}"));
+            let (count, roles) = (self.role_count, &self.roles);
+            object.push_str(&format!("; roles ({count}):{roles}"));
         }
         AuditedObject(object)
     }

@@ -86,9 +86,13 @@ pub(super) fn check(plan: &AccountPlan, access: &AccountAccess) -> Result<(), Ht
 /// Refuses rules that would give one client too many filters.
 fn check_clients(plan: &AccountPlan, node: &Node) -> Result<(), HttpProblem> {
     let added = || plan.rules.iter().filter_map(|(_, rule)| rule.as_deref());
-    let changed: BTreeSet<&str> = plan.rules.iter().map(|(id, _)| id.as_str()).collect();
-    for owner in BTreeSet::from_iter(added().map(|rule| rule.tenant())) {
-        let known = node.broker.access.cluster();
+    let known = node.broker.access.cluster();
+    let ids = plan.rules.iter().map(|(id, _)| id.as_str());
+    let changed = BTreeSet::from_iter(ids.filter(|id| known.get(id).is_some()));
+    // Unlike `collect`, `extend` makes no list of all items first.
+    let mut owners = BTreeSet::new();
+    owners.extend(added().map(|rule| rule.tenant()));
+    for owner in owners {
         let stored = known.find("", usize::MAX, |_, rule| rule.tenant() == owner);
         let loads = stored
             .iter()
@@ -143,7 +147,9 @@ fn growing_tenants(plan: &AccountPlan, node: &Node) -> BTreeMap<Arc<str>, Arc<Te
     let ids = rules.map(|(id, _)| id).chain(tokens.map(|(name, _)| name));
     let of_ids = ids.filter_map(|id| known.tenant_of_id(id));
     let tenants = plan.users.iter().filter_map(of_user).chain(of_ids);
-    tenants.map(|one| (Arc::clone(&one.name), one)).collect()
+    let mut by_name = BTreeMap::new();
+    by_name.extend(tenants.map(|one| (Arc::clone(&one.name), one)));
+    by_name
 }
 
 /// A tenant above a limit that was lowered can still change and remove its records.

@@ -11,4 +11,5 @@ pub(crate) mod rules;
 pub(crate) mod store;
 pub(crate) mod tokens;
 pub(crate) mod user_file;
+mod user_list;
 pub(crate) mod users;

@@ -20,6 +20,7 @@ use super::limits;
 use super::plan::AccountPlan;
 use crate::Api;
 use crate::access::caller::must_sign_in;
+use crate::http::body_budget::{charge, memory_of_records};
 
 /// Size of one change, bytes. Nodes send each other at most 64 MiB in one message.
 const CHANGE_BYTES_MAX: usize = 48 << 20;
@@ -75,7 +76,8 @@ impl AccountPlan {
         let known = api.node.broker.access.cluster();
         let rules = self.rules.iter().filter_map(|(_, rule)| rule.as_ref());
         let about_topics = rules.filter(|rule| rule.is_about_topics());
-        let owners: BTreeSet<Option<&str>> = about_topics.map(|rule| rule.tenant()).collect();
+        let mut owners = BTreeSet::new();
+        owners.extend(about_topics.map(|rule| rule.tenant()));
         let mut records = Vec::new();
         for owner in owners {
             let (key, name) = match owner {
@@ -116,24 +118,32 @@ impl AccountPlan {
         if let Some((name, tenant)) = &self.tenant {
             records.push(record(accounts::TENANT, name, Some(tenant)));
         }
-        for (name, user) in &self.users {
-            records.push(record(accounts::USER, name, user.as_ref()));
+        let users = self
+            .users
+            .into_iter()
+            .map(|(name, user)| record(accounts::USER, &name, user.as_ref()));
+        let tokens = self
+            .tokens
+            .into_iter()
+            .map(|(name, token)| record(accounts::TOKEN, &name, token.as_ref()));
+        let rules = self.rules.into_iter().map(|(id, rule)| log::AccountChange {
+            key: [accounts::RULE, &id].concat(),
+            json: rule.map(|rule| Bytes::copy_from_slice(rule.json().as_bytes())),
+        });
+        let all = records.into_iter().chain(users).chain(tokens).chain(rules);
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        let all = all.inspect(|one| bytes += one.encoded_len());
+        match self.is_trial {
+            true => all.for_each(drop),
+            false => records.extend(all),
         }
-        for (name, token) in &self.tokens {
-            records.push(record(accounts::TOKEN, name, token.as_ref()));
-        }
-        records.extend(self.rules.iter().map(|(id, rule)| log::AccountChange {
-            key: format!("{}{id}", accounts::RULE),
-            json: (rule.as_ref()).map(|rule| Bytes::copy_from_slice(rule.json().as_bytes())),
-        }));
-        let bytes: usize = records.iter().map(|one| one.encoded_len()).sum();
         if bytes > CHANGE_BYTES_MAX {
             let detail = format!(
                 "the change has {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}: split it"
             );
             return Err(HttpProblem::too_large("/", detail));
         }
-        Ok(if self.is_trial { Vec::new() } else { records })
+        Ok(records)
     }
 }
 
@@ -161,6 +171,7 @@ pub(crate) async fn change<T: Send + 'static>(
             Ok::<_, HttpProblem>((plan.into_records(&access)?, answer))
         });
         let (changes, answer) = planned.await?;
+        let _room = charge(caller.scope(), memory_of_records(&changes))?;
         let change = log::ChangeAccounts {
             changes,
             based_on,

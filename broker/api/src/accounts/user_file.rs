@@ -1,6 +1,6 @@
 //! The route that imports users from a CSV or XLSX file.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
@@ -9,7 +9,7 @@ use meridian_auth::password;
 use meridian_base::runtime;
 use meridian_fleet::spreadsheet::words::key_of;
 use meridian_fleet::spreadsheet::{
-    ColumnTitles, FileKind, FilePreview, SheetRow, Spreadsheet, without_marks,
+    ColumnTitles, FileKind, FilePreview, RepeatedKeys, SheetRow, Spreadsheet, without_marks,
 };
 use meridian_gateways::http::HttpProblem;
 use serde::Serialize;
@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 
 use super::access::AccountAccess;
 use super::import::{CheckedImport, ImportedAccounts};
+use super::user_list::UserList;
 use super::users::{PASSWORD_BYTES_MAX, WantedUser, hash_of, read_grant, read_hash};
 use super::{fields, store};
 use crate::http::request::Parameters;
@@ -172,47 +173,54 @@ fn role_named(word: &str) -> Result<&'static str, UserFault> {
     (none.or(key_of("access.role.", word))).ok_or(UserFault::UnknownRole)
 }
 
-fn read_rows(access: &AccountAccess, sheet: Spreadsheet) -> (Vec<UserRow>, FilePreview) {
+/// The valid rows of a file.
+struct UserRows {
+    list: UserList,
+    /// The passwords to hash, each with the index of its user. At most one beyond the limit.
+    passwords: Vec<(usize, String)>,
+}
+
+fn read_rows(access: &AccountAccess, sheet: Spreadsheet) -> (UserRows, FilePreview) {
     let Spreadsheet { rows, mut preview } = sheet;
     let places: HashMap<&str, usize> = preview.columns.iter().copied().zip(0..).collect();
-    let (mut users, mut lines) = (Vec::new(), HashMap::new());
-    for row in &rows {
-        let name = without_marks(row.cell(places["user"]));
-        let first_line = *lines.entry(name).or_insert(row.line);
-        let cell = Some(("user", name));
-        match UserRow::read(access, row, &places) {
-            Ok(user) if first_line == row.line => users.push(user),
+    let name_in = |row: &SheetRow| without_marks(row.cell(places["user"])).to_owned();
+    let mut repeated = RepeatedKeys::among(rows.count(), rows.iter().map(|row| name_in(&row)));
+    let (mut list, mut passwords) = (UserList::with_capacity(rows.count()), Vec::new());
+    for row in rows.into_rows() {
+        let name = name_in(&row);
+        let first_line = repeated.first_line(&name, row.line);
+        let cell = Some(("user", name.as_str()));
+        match UserRow::read(access, &row, &places) {
+            Ok(user) if first_line == row.line => {
+                passwords.extend(user.password.map(|text| (list.users.len(), text)));
+                passwords.truncate(PASSWORDS_MAX + 1);
+                list.push(user.name, user.wanted);
+            }
             Ok(_) => preview.refuse(row.line, cell, UserFault::Repeated { first_line }),
             Err(fault) => preview.refuse(row.line, cell, fault),
         }
     }
-    (users, preview)
+    (UserRows { list, passwords }, preview)
 }
 
 /// The users with their hashes.
-async fn hashed(
-    rows: Vec<UserRow>,
-    is_trial: bool,
-) -> Result<BTreeMap<String, WantedUser>, HttpProblem> {
-    if rows.iter().filter(|row| row.password.is_some()).count() > PASSWORDS_MAX {
+async fn hashed(mut rows: UserRows, is_trial: bool) -> Result<UserList, HttpProblem> {
+    if rows.passwords.len() > PASSWORDS_MAX {
         let detail = format!(
             "the file has more than {PASSWORDS_MAX} passwords: divide it, or use the column \
              password_hash"
         );
         return Err(HttpProblem::too_large("/", detail));
     }
-    let (mut users, mut last_hash) = (BTreeMap::new(), None);
-    for mut row in rows {
-        if let Some(password) = row.password {
-            // A trial stores nothing, so one hash can stand for all.
-            if !is_trial || last_hash.is_none() {
-                last_hash = Some(hash_of(password).await?);
-            }
-            row.wanted.hash.clone_from(&last_hash);
+    let mut last_hash = None;
+    for (at, password) in rows.passwords {
+        // A trial stores nothing, so one hash can stand for all.
+        if !is_trial || last_hash.is_none() {
+            last_hash = Some(hash_of(password).await?);
         }
-        users.insert(row.name, row.wanted);
+        rows.list.users[at].1.hash.clone_from(&last_hash);
     }
-    Ok(users)
+    Ok(rows.list)
 }
 
 /// Add or change the users of a CSV or XLSX file, or change nothing.

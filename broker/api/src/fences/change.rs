@@ -18,6 +18,7 @@ use prost::Message as _;
 
 use super::scope::FenceScope;
 use crate::Api;
+use crate::http::body_budget::{charge, memory_of_fences};
 use crate::http::condition::Condition;
 
 /// How often a change with a condition is tried while other changes come first, and the pause
@@ -47,17 +48,23 @@ pub(super) fn all_fences(api: &Api) -> FenceStore {
 pub(super) async fn change(
     api: &Api,
     scope: FenceScope<'_>,
-    wanted: log::PutFences,
+    mut wanted: log::PutFences,
     condition: &Condition,
     id: Option<&str>,
 ) -> Result<ChangedFences, HttpProblem> {
     let bytes = wanted.encoded_len();
+    let _room = charge(scope.caller, memory_of_fences(&wanted))?;
     // The checks must still be right when the change is made.
     let is_checked = condition.is_given() || !scope.has_all_regions();
-    for _ in 0..ATTEMPTS_MAX {
+    // No other change can overtake an unchecked one.
+    let attempts = if is_checked { ATTEMPTS_MAX } else { 1 };
+    for left in (0..attempts).rev() {
         let (attempt, of_tenant) = long_work(bytes, || {
             let fences = all_fences(api);
-            let mut attempt = wanted.clone();
+            let mut attempt = match left {
+                0 => std::mem::take(&mut wanted),
+                _ => wanted.clone(),
+            };
             scope.narrow(&mut attempt, &fences);
             check(&fences, &attempt, scope, condition, id)?;
             if is_checked {

@@ -2,21 +2,39 @@
 //!
 //! `guard ─► **budget** ─► handler`. A body counts as its bytes arrive, and until its work is done.
 //! So an upload that stalls holds only the bytes that it has sent. No request waits for room.
+//!
+//! A counted byte stands for five bytes of memory. Work that needs more than five times its body
+//! [charges](charge) the rest. `bench/requests` compares the charges with the true memory.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::body::{Body, BodyDataStream, HttpBody as _};
+use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
+use hyper::body::{Frame, SizeHint};
 use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
+use meridian_shard::log;
 use parking_lot::Mutex;
+use prost::Message;
 
+/// The bytes of memory for which a counted byte stands.
+const MEMORY_FACTOR: usize = 5;
+/// Copies of a change on its way to the state: in the entry, the log, the batch of the store, the
+/// table of the store, and the state itself.
+const RECORD_COPIES: usize = 7;
+/// Memory of a user, a rule or a vehicle on that way, without its texts.
+const RECORD_BYTES: usize = 600;
+/// The same for fences, which also pass through the logs of the shards.
+const FENCE_COPIES: usize = 9;
+const FENCE_BYTES: usize = 2000;
 /// A smaller body does not count. The number of connections limits such bodies.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The bodies of one tenant, or of one caller of the provider.
@@ -32,6 +50,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 static HELD_BYTES: Mutex<BTreeMap<BodyHolder, usize>> = Mutex::new(BTreeMap::new());
+
+tokio::task_local! {
+    /// The share of the request with a large body that this task handles.
+    static OF_REQUEST: Arc<Mutex<BodyShare>>;
+}
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum BodyHolder {
@@ -70,11 +93,23 @@ impl BodyShare {
         Ok(())
     }
 
-    fn check(&self, held: &BTreeMap<BodyHolder, usize>, more: usize) -> Result<(), HttpProblem> {
-        let (holder, all_mib_max) = match self.holder {
+    /// Takes room for further memory. A request that needs more than the budget has takes all of
+    /// it, and so runs alone.
+    fn add_memory(&mut self, bytes: usize) -> Result<(), HttpProblem> {
+        let left = (self.limit().1 << 20).saturating_sub(self.bytes);
+        self.add(left.min(bytes / MEMORY_FACTOR))
+    }
+
+    /// The kind of its holder, and the MiB of the budget that are open to that kind.
+    fn limit(&self) -> (&'static str, usize) {
+        match self.holder {
             BodyHolder::Tenant(_) => ("tenant", NODE_MIB_MAX - RESERVED_MIB),
             BodyHolder::OfProvider(_) => ("caller", NODE_MIB_MAX),
-        };
+        }
+    }
+
+    fn check(&self, held: &BTreeMap<BodyHolder, usize>, more: usize) -> Result<(), HttpProblem> {
+        let (holder, all_mib_max) = self.limit();
         let own = held.get(&self.holder).copied().unwrap_or(0);
         // Only its route refuses a single body as too large: another attempt would not help.
         if own > self.counted() && own + more > HOLDER_MIB_MAX << 20 {
@@ -98,12 +133,36 @@ impl Drop for BodyShare {
         if self.counted() == 0 {
             return;
         }
+        let memory_bytes = self.bytes * MEMORY_FACTOR;
+        tracing::debug!(memory_bytes, "A large request has returned its room");
         let mut held = HELD_BYTES.lock();
         match held.get_mut(&self.holder) {
             Some(bytes) if *bytes > self.counted() => *bytes -= self.counted(),
             _ => _ = held.remove(&self.holder),
         }
     }
+}
+
+/// Takes room for further memory of the present request, at least until the result is dropped.
+pub(crate) fn charge(scope: &Scope, memory_bytes: usize) -> Result<BodyShare, HttpProblem> {
+    let mut own = BodyShare::new(scope);
+    // In the share of its body, so that a request is never refused because of itself.
+    let added = OF_REQUEST.try_with(|share| share.lock().add_memory(memory_bytes));
+    added.unwrap_or_else(|_| own.add_memory(memory_bytes))?;
+    Ok(own)
+}
+
+/// The memory that it takes to store these users, rules or vehicles.
+pub(crate) fn memory_of_records(records: &[impl Message]) -> usize {
+    records
+        .iter()
+        .map(|one| RECORD_COPIES * one.encoded_len() + RECORD_BYTES)
+        .sum()
+}
+
+/// The memory that it takes to store these fences.
+pub(crate) fn memory_of_fences(change: &log::PutFences) -> usize {
+    FENCE_COPIES * change.encoded_len() + FENCE_BYTES * change.upserts.len()
 }
 
 /// Runs the handler of a request for at most `timeout`, and counts its body in `share`.
@@ -121,13 +180,18 @@ where
         return handle(request).await;
     }
     let (share, refusal) = (Arc::new(Mutex::new(share)), Arc::new(Mutex::new(None)));
-    let request = request.map(|body| counted(body, Arc::clone(&share), Arc::clone(&refusal)));
+    let request = request.map(|body| {
+        Body::new(CountedBody {
+            body,
+            share: Arc::clone(&share),
+            refusal: Arc::clone(&refusal),
+        })
+    });
     let handling = handle(request);
     // A task of its own, because work on other threads keeps its memory when the client leaves.
-    let handled = tokio::spawn(async move {
-        let _until_the_end = share;
+    let handled = tokio::spawn(OF_REQUEST.scope(share, async move {
         runtime::timeout(timeout, handling).await.ok()
-    });
+    }));
     let handled = handled.await;
     let problem = match (refusal.lock().take(), handled) {
         (None, Ok(Some(response))) => return response,
@@ -139,26 +203,35 @@ where
 }
 
 /// A body that fails when the budget has no room for it, and leaves the reason in `refusal`.
-fn counted(
+struct CountedBody {
     body: Body,
     share: Arc<Mutex<BodyShare>>,
     refusal: Arc<Mutex<Option<HttpProblem>>>,
-) -> Body {
-    let state = (body.into_data_stream(), share, refusal);
-    Body::from_stream(stream::try_unfold(
-        state,
-        |(mut parts, share, refusal)| async move {
-            let Some(part) = parts.next().await.transpose().map_err(io::Error::other)? else {
-                return Ok(None);
-            };
-            if let Err(problem) = share.lock().add(part.len()) {
-                *refusal.lock() = Some(problem);
-                tokio::spawn(discard(parts));
-                return Err(io::Error::from(io::ErrorKind::OutOfMemory));
-            }
-            Ok(Some((part, (parts, share, refusal))))
-        },
-    ))
+}
+
+impl HttpBody for CountedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)).transpose()?;
+        let part = frame.as_ref().and_then(Frame::data_ref);
+        let added = self.share.lock().add(part.map_or(0, Bytes::len));
+        let Err(problem) = added else {
+            return Poll::Ready(frame.map(Ok));
+        };
+        *self.refusal.lock() = Some(problem);
+        tokio::spawn(discard(std::mem::take(&mut self.body).into_data_stream()));
+        let error = io::Error::from(io::ErrorKind::OutOfMemory);
+        Poll::Ready(Some(Err(axum::Error::new(error))))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 async fn discard(parts: BodyDataStream) {
@@ -186,6 +259,10 @@ mod tests {
         assert!(of("a", 0).is_ok());
         assert!(take(BodyHolder::OfProvider(None), RESERVED_MIB).is_ok());
         drop(held);
+        let mut largest = of("a", 60).unwrap();
+        assert!(largest.add_memory(usize::MAX).is_ok());
+        assert_eq!(of("b", 1).err(), Some(503));
+        drop(largest);
         assert!(HELD_BYTES.lock().is_empty());
     }
 }

@@ -11,14 +11,14 @@ use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 
 use super::request::Parameters;
-use crate::http::body_budget::BodyShare;
+use crate::http::body_budget::{BodyShare, charge};
 
 /// Largest file, bytes.
 const FILE_BYTES_MAX: usize = 32 << 20;
-/// The size as which a row counts in the budget of large bodies, in addition to its text.
-const ROW_BYTES: usize = 128;
-/// The same for all rows of the longest file. The size of a workbook does not tell their number.
-const ROWS_BYTES_MAX: usize = 24 << 20;
+/// The most memory that a row needs beside its text: as a user, or with a group of its own.
+const ROW_BYTES: usize = 320;
+/// The memory for the rows of any file. The size of a workbook does not tell their number.
+const ROWS_BYTES_MAX: usize = 120 << 20;
 
 /// Reads a file, and takes room for its rows until the share is dropped.
 pub(crate) async fn read(body: Body, scope: &Scope) -> Result<(Bytes, BodyShare), HttpProblem> {
@@ -28,11 +28,13 @@ pub(crate) async fn read(body: Body, scope: &Scope) -> Result<(Bytes, BodyShare)
             .filter(|byte| matches!(byte, b'\n' | b'\r'))
             .count()
     };
-    let mut share = BodyShare::new(scope);
-    share.add(match file.starts_with(b"PK\x03\x04") {
-        true => ROWS_BYTES_MAX,
-        false => ROWS_BYTES_MAX.min(ROW_BYTES * long_copy(file.len(), lines)),
-    })?;
+    let share = charge(
+        scope,
+        match file.starts_with(b"PK\x03\x04") {
+            true => ROWS_BYTES_MAX,
+            false => ROWS_BYTES_MAX.min(ROW_BYTES * long_copy(file.len(), lines)),
+        },
+    )?;
     Ok((file, share))
 }
 

@@ -7,13 +7,14 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use meridian_fleet::vehicles::doubts::ROW_DOUBTS;
 use meridian_fleet::vehicles::file_rows::VEHICLE_FILE;
-use meridian_fleet::vehicles::import::{ImportedVehicles, import_file};
+use meridian_fleet::vehicles::import::{ImportedVehicles, plan_import};
 use meridian_fleet::vehicles::{VehicleError, read};
 use meridian_gateways::http::HttpProblem;
 
 use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
+use crate::http::body_budget::{charge, memory_of_records};
 use crate::http::request::Parameters;
 use crate::http::table_file::{self, TableBytes, TableParameters, refusal};
 
@@ -48,10 +49,12 @@ pub(crate) async fn import(
     let (body, _share) = table_file::read(body, caller.scope()).await?;
     let choices = table_file::choices(&parameters, &VEHICLE_FILE, &ROW_DOUBTS)?;
     let is_trial = parameters.boolean("dry_run")? == Some(true);
-    let result = match import_file(&api.node, caller.scope(), body, choices, is_trial).await {
+    let planned = match plan_import(&api.node, caller.scope(), body, choices, is_trial).await {
         Err(VehicleError::Mistakes(mistakes)) => return Ok(refusal(mistakes)),
-        imported => imported?,
+        planned => planned?,
     };
+    let _room = charge(caller.scope(), memory_of_records(planned.changes()))?;
+    let result = planned.store(&api.node, caller.scope()).await?;
     let object = AuditedObject(format!(
         "{} added, {} changed",
         result.added, result.changed

@@ -36,6 +36,13 @@ impl Missed {
         }
     }
 
+    fn encoded(&self) -> Vec<u8> {
+        match self {
+            Missed::Change(put) => put.encode_to_vec(),
+            Missed::All(_) => self.to_change().encode_to_vec(),
+        }
+    }
+
     fn to_change(&self) -> log::PutFences {
         match self {
             Missed::Change(put) => (**put).clone(),
@@ -60,15 +67,14 @@ impl FenceAttachments {
         if let Some(attachment) = known.get(&key).and_then(Weak::upgrade) {
             return attachment;
         }
-        let attachment = Arc::new(long_work(bytes, || attachment(&missed.to_change())));
+        let attachment = Arc::new(long_work(bytes, || attachment(missed.encoded())));
         known.insert(key, Arc::downgrade(&attachment));
         attachment
     }
 }
 
 /// The entry with a change, without the time that each leader adds.
-fn attachment(put: &log::PutFences) -> Attachment {
-    let change = put.encode_to_vec();
+fn attachment(change: Vec<u8>) -> Attachment {
     let attached = log::AttachedFences {
         id: Attachment::id_of(&change),
         change: change.into(),
@@ -195,7 +201,7 @@ mod tests {
                 panic!("revision {revision} is not one change");
             };
             replacements.extend(matches!(change, Missed::All(_)).then_some(revision));
-            let entry = log::Entry::decode(attachment(&change.to_change()).bytes().clone());
+            let entry = log::Entry::decode(attachment(change.encoded()).bytes().clone());
             let entry = entry.expect("an entry");
             shard.lock().apply(entry, &mut store, &mut Vec::new());
             assert_eq!(shard.lock().fences().revision, revision);

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::encoding::{WordReading, listed};
@@ -73,8 +73,14 @@ pub struct LineMistake {
     /// The whole mistake in words.
     pub detail: String,
     /// `code`, and the further members of that fault.
-    #[serde(flatten)]
-    fault: Value,
+    #[serde(flatten, serialize_with = "as_members")]
+    fault: Box<str>,
+}
+
+/// A fault is kept as JSON text, because its tree needs ten times the memory.
+fn as_members<S: Serializer>(json: &str, to: S) -> Result<S::Ok, S::Error> {
+    let members: Value = serde_json::from_str(json).map_err(serde::ser::Error::custom)?;
+    members.serialize(to)
 }
 
 impl LineMistake {
@@ -96,7 +102,7 @@ impl LineMistake {
             column,
             value,
             detail,
-            fault: json!(fault),
+            fault: json!(fault).to_string().into(),
         }
     }
 }

@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 
 use super::columns::IGNORED;
 use super::mistake::{LineMistake, shortened};
-use super::row::{SheetRow, without_marks};
+use super::packed::PackedRows;
+use super::row::without_marks;
 
 const SHOWN_ROWS_MAX: usize = 8;
 /// Mistakes that one answer names.
@@ -73,7 +74,7 @@ impl FilePreview {
         }
     }
 
-    pub(super) fn show(&mut self, rows: &[SheetRow], secrets: &[&str]) {
+    pub(super) fn show(&mut self, rows: &PackedRows, secrets: &[&str]) {
         for row in rows.iter().take(SHOWN_ROWS_MAX) {
             let shown = |(cell, name): (&str, &&str)| match without_marks(cell) {
                 cell if secrets.contains(name) && !cell.is_empty() => "•••".to_owned(),

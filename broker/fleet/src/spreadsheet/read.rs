@@ -6,6 +6,7 @@ use tokio::sync::Semaphore;
 use super::choices::{FileChoices, RowChoice};
 use super::columns::{ColumnMeanings, FileKind, IGNORED, TITLE_LINES_MAX};
 use super::mistake::{FileFault, shortened};
+use super::packed::PackedRows;
 use super::preview::FilePreview;
 use super::row::{COLUMNS_MAX, SheetRow};
 use super::xlsx::Workbook;
@@ -20,7 +21,7 @@ static READ_TURNS: Semaphore = Semaphore::const_new(2);
 #[derive(Default)]
 pub struct Spreadsheet {
     /// Empty while the encoding, the sheet or a column is in doubt.
-    pub rows: Vec<SheetRow>,
+    pub rows: PackedRows,
     pub preview: FilePreview,
 }
 
@@ -51,7 +52,7 @@ impl Spreadsheet {
                 Ok(())
             }
         };
-        if file.rows.len() > kind.rows_max + 1 {
+        if file.rows.count() > kind.rows_max + 1 {
             return None;
         }
         match read {
@@ -74,7 +75,7 @@ impl Spreadsheet {
         }
         for row in csv_text::rows(&decoded.text, kind, choices.header) {
             match row {
-                Ok(row) => self.rows.push(row),
+                Ok(row) => self.rows.push(&row),
                 Err((line, fault)) => return self.preview.refuse(line, None, fault),
             }
         }
@@ -97,13 +98,18 @@ impl Spreadsheet {
             let mut rows = workbook.rows(at, kind.read_rows_max())?;
             let top = rows.iter().take(TITLE_LINES_MAX).enumerate();
             let ranks =
-                top.filter_map(|(at, row)| Some((kind.header_rank(row, choices.header)?, at)));
+                top.filter_map(|(at, row)| Some((kind.header_rank(&row, choices.header)?, at)));
             if let Some((_, first)) = ranks.max() {
-                tables.push((name.clone(), rows.split_off(first)));
+                let mut places = 0..;
+                rows.rewrite(|row| (places.next() >= Some(first)).then_some(row));
+                tables.push((name.clone(), rows));
             }
         }
-        if tables.iter().any(|(_, rows)| kind.is_header(&rows[0])) {
-            tables.retain(|(_, rows)| kind.is_header(&rows[0]));
+        let has_header = |(_, rows): &(String, PackedRows)| {
+            rows.iter().next().is_some_and(|row| kind.is_header(&row))
+        };
+        if tables.iter().any(has_header) {
+            tables.retain(has_header);
         }
         if tables.len() > 1
             || choices
@@ -121,16 +127,16 @@ impl Spreadsheet {
 
     /// Takes the header from the rows, and leaves those that can be imported.
     fn read_table(&mut self, kind: &FileKind, choices: &FileChoices) {
-        let widest = self.rows.iter().map(SheetRow::width).max().unwrap_or(0);
+        let widest = self.rows.iter().map(|row| row.width()).max().unwrap_or(0);
+        let first = self.rows.iter().next();
         // In a CSV file, a surplus cell means that a separator in a text has shifted the others.
-        let width = match (&self.preview.sheet, self.rows.first()) {
+        let width = match (&self.preview.sheet, &first) {
             (None, Some(first)) => widest.min(first.cells.len()),
             _ => widest,
         };
-        let header = match choices.header == Some(0) || self.rows.is_empty() {
-            true => SheetRow::default(),
-            false => self.rows.remove(0),
-        };
+        let header = first
+            .filter(|_| choices.header != Some(0))
+            .unwrap_or_default();
         self.read_header(&header, width.min(COLUMNS_MAX), kind, choices);
         let Spreadsheet { rows, preview } = self;
         // A row with an open quote has swallowed the lines below it, which must not vanish with it.
@@ -138,18 +144,20 @@ impl Spreadsheet {
             choices.by_line.get(&row.line) == Some(&RowChoice::Skip) && !row.has_open_quote
         };
         // Files that were joined have the header again.
-        rows.retain(|row| row.cells != header.cells && !is_skipped(row));
+        rows.rewrite(|row| (row.cells != header.cells && !is_skipped(&row)).then_some(row));
         preview.show(rows, kind.secrets);
         if !preview.mistakes.is_empty() {
-            rows.clear();
+            rows.blocks.clear();
         }
-        for row in rows.extract_if(.., |row| row.has_open_quote || row.width() > width) {
+        rows.rewrite(|row| {
             let fault = match row.has_open_quote {
                 true => FileFault::OpenQuote,
-                false => FileFault::TooManyCells,
+                false if widest > width && row.width() > width => FileFault::TooManyCells,
+                false => return Some(row),
             };
             preview.refuse(row.line, None, fault);
-        }
+            None
+        });
     }
 
     fn read_header(

@@ -10,7 +10,7 @@ const CELL_END: u8 = 0xff;
 
 /// The texts of a row, in as much memory as they have in a CSV file.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct RowCells(Box<[u8]>);
+pub(super) struct RowCells(pub(super) Box<[u8]>);
 
 impl RowCells {
     pub(super) fn of(record: &csv::ByteRecord) -> Self {
@@ -46,6 +46,26 @@ pub struct SheetRow {
 }
 
 impl SheetRow {
+    /// Empty cells at the end are left out.
+    pub(crate) fn of(line: usize, cells: &[&str]) -> Self {
+        let last = cells.iter().rposition(|cell| !cell.is_empty());
+        let cells = &cells[..last.map_or(0, |last| last + 1)];
+        let mut bytes = Vec::with_capacity(cells.iter().map(|cell| cell.len() + 1).sum());
+        for cell in cells {
+            bytes.extend_from_slice(cell.as_bytes());
+            bytes.push(CELL_END);
+        }
+        SheetRow {
+            line,
+            cells: RowCells(bytes.into()),
+            has_open_quote: false,
+        }
+    }
+
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.cells.iter()
+    }
+
     /// Empty behind the end of the row.
     pub fn cell(&self, at: usize) -> &str {
         self.cells.iter().nth(at).unwrap_or_default()

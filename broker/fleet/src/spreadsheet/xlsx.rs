@@ -8,6 +8,7 @@ use jiff::civil::{Date, date};
 use super::mistake::FileFault;
 use super::number_format::NumberFormat;
 use super::package::{WorkbookPackage, XmlStep, attribute, check_length, walk};
+use super::packed::PackedRows;
 use super::row::{COLUMNS_MAX, RowCells, SheetRow};
 
 const SHEETS_MAX: usize = 256;
@@ -138,14 +139,13 @@ impl<'a> Workbook<'a> {
     }
 
     /// The first `rows_max` rows that are not empty, of the sheet with this index.
-    pub(super) fn rows(
-        &mut self,
-        sheet: usize,
-        rows_max: usize,
-    ) -> Result<Vec<SheetRow>, FileFault> {
-        let (mut rows, mut cells, mut cell) =
-            (Vec::new(), StringRecord::new(), OpenCell::default());
-        let mut line = 0_usize;
+    pub(super) fn rows(&mut self, sheet: usize, rows_max: usize) -> Result<PackedRows, FileFault> {
+        let (mut rows, mut cells, mut cell) = (
+            PackedRows::default(),
+            StringRecord::new(),
+            OpenCell::default(),
+        );
+        let (mut line, mut count) = (0_usize, 0);
         walk(&self.package.part(&self.sheets[sheet].path)?, |step| {
             match step {
                 XmlStep::Open(b"row", element) => {
@@ -161,11 +161,12 @@ impl<'a> Workbook<'a> {
                     };
                 }
                 XmlStep::Close(b"c", _) => self.append(&take(&mut cell), &mut cells)?,
-                XmlStep::Close(b"row", _) if rows.len() < rows_max => {
+                XmlStep::Close(b"row", _) if count < rows_max => {
                     if !cells.as_slice().trim().is_empty() {
                         self.package.spend(ROW_BYTES)?;
                         let cells = RowCells::of(cells.as_byte_record());
-                        rows.push(SheetRow {
+                        count += 1;
+                        rows.push(&SheetRow {
                             line,
                             cells,
                             has_open_quote: false,

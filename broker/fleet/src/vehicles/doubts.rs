@@ -61,8 +61,9 @@ enum RowDoubt {
 /// The part of the fleet that the caller sees.
 pub(super) struct KnownFleet {
     pub(super) keys: DeviceKeys,
+    /// Sorted by key.
     pub(super) vehicles: Vec<KeyedVehicle>,
-    /// The keys of devices that have sent a position, at least those of [`ids_to_look_up`].
+    /// The keys of devices that have sent a position, among those of [`ids_to_look_up`].
     pub(super) reporting: HashSet<String>,
 }
 
@@ -91,32 +92,49 @@ fn is_remark(id: &str) -> bool {
 impl KnownFleet {
     /// Applies `choices` to the rows in doubt, and refuses those for which there is none.
     pub(super) fn settle(&self, file: &mut VehicleFile, choices: &FileChoices) {
-        let described = self.vehicles.iter().map(|known| &known.key);
-        let known: HashSet<&String> = described.chain(&self.reporting).collect();
-        let is_known = |row: &VehicleRow| known.contains(&row.key(&self.keys));
-        if choices.columns.is_none() && !file.rows.iter().any(is_known) {
-            doubt_row_numbers(file);
+        let is_known = |row: VehicleRow| self.has(&row.key(&self.keys));
+        if choices.columns.is_none()
+            && let Some(title) = title_of_row_numbers(file)
+            && !file.rows().any(is_known)
+        {
+            let (line, columns) = (file.preview.header, file.preview.columns.join(","));
+            let fault = FileFault::UnclearColumn { columns };
+            file.preview.refuse(line, Some(("device", &title)), fault);
+            file.packed.blocks.clear();
         }
-        self.settle_devices(file, choices, &known);
-        self.settle_groups(file, choices);
+        self.settle_devices(file, choices);
+        if file.preview.place("group").is_some() {
+            self.settle_groups(file, choices);
+        }
     }
 
-    fn settle_devices(
-        &self,
-        file: &mut VehicleFile,
-        choices: &FileChoices,
-        known: &HashSet<&String>,
-    ) {
+    fn place(&self, key: &str) -> Option<usize> {
+        (self
+            .vehicles
+            .binary_search_by(|known| known.key.as_str().cmp(key)))
+        .ok()
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.place(key).is_some() || self.reporting.contains(key)
+    }
+
+    fn settle_devices(&self, file: &mut VehicleFile, choices: &FileChoices) {
+        let known = self
+            .vehicles
+            .iter()
+            .map(|known| &known.key)
+            .chain(&self.reporting);
         let has_zeros =
-            |key: &&&String| device_name(key).starts_with('0') && is_number(device_name(key));
+            |key: &&String| device_name(key).starts_with('0') && is_number(device_name(key));
         let mut padded = HashMap::new();
         // Sorted, so that a preview and its import choose the same one of `07` and `007`.
-        for key in BTreeSet::from_iter(known.iter().filter(has_zeros)) {
+        for key in BTreeSet::from_iter(known.filter(has_zeros)) {
             let id = device_name(key);
             padded.insert((key_prefix(key), id.trim_start_matches('0')), id);
         }
         // A sentence below the table, such as the date of an export, has no further cells.
-        let has_values = |row: &&VehicleRow| {
+        let has_values = |row: &VehicleRow| {
             let region = row.values.region.clone();
             row.values
                 != Vehicle {
@@ -124,10 +142,18 @@ impl KnownFleet {
                     ..Vehicle::default()
                 }
         };
-        let last_line = (file.rows.iter().rfind(has_values)).map_or(usize::MAX, |row| row.line);
-        file.rows.retain_mut(|row| {
+        let mut blocks = file.packed.blocks.iter().rev();
+        let last = blocks.find_map(|block| {
+            block
+                .iter()
+                .map(VehicleRow::unpacked)
+                .filter(has_values)
+                .last()
+        });
+        let last_line = last.map_or(usize::MAX, |row| row.line);
+        file.retain(|row, preview| {
             let key = row.key(&self.keys);
-            let doubt = if known.contains(&key) {
+            let doubt = if self.has(&key) {
                 return true;
             } else if let Some(id) = padded.get(&(key_prefix(&key), row.device.as_str())) {
                 RowDoubt::LostZeros {
@@ -138,73 +164,70 @@ impl KnownFleet {
             } else {
                 return true;
             };
-            doubt.settle(row.line, &mut row.device, choices, &mut file.preview)
+            doubt.settle(row.line, &mut row.device, choices, preview)
         });
     }
 
     fn settle_groups(&self, file: &mut VehicleFile, choices: &FileChoices) {
-        let wanted = file
-            .rows
-            .iter()
-            .map(|row| (row.key(&self.keys), &row.values.group));
-        let wanted: HashMap<_, _> = wanted.collect();
-        // Each tenant has its own groups.
-        let family = |key: &str, group: &str| {
-            (
-                key_prefix(key).map(str::to_owned),
-                folded(group.trim_end_matches('.')),
-            )
-        };
-        let mut spellings: HashMap<_, BTreeSet<String>> = HashMap::new();
-        for KeyedVehicle { key, vehicle } in &self.vehicles {
-            // A file that changes all vehicles of a group renames that group.
-            let stays = wanted.get(key).is_none_or(|group| **group == vehicle.group);
-            if stays && let Some(group) = &vehicle.group {
-                spellings
-                    .entry(family(key, group))
-                    .or_default()
-                    .insert(group.clone());
+        // A file that changes all vehicles of a group renames that group.
+        let mut stays = vec![true; self.vehicles.len()];
+        for row in file.rows() {
+            if let Some(at) = self.place(&row.key(&self.keys)) {
+                stays[at] = row.values.group == self.vehicles[at].vehicle.group;
             }
         }
-        file.rows.retain_mut(|row| {
+        // Each tenant has its own groups.
+        let family = |key: &str, group: &str| {
+            let tenant = key_prefix(key).unwrap_or_default();
+            [tenant, "/", &folded(group.trim_end_matches('.')), "\0"].concat()
+        };
+        // Each is a family, followed by one of its spellings.
+        let mut spellings = BTreeSet::new();
+        for (KeyedVehicle { key, vehicle }, stays) in self.vehicles.iter().zip(stays) {
+            if stays && let Some(group) = &vehicle.group {
+                spellings.insert(family(key, group) + group);
+            }
+        }
+        file.retain(|row, preview| {
             let key = row.key(&self.keys);
             let Some(group) = &mut row.values.group else {
                 return true;
             };
-            let all = spellings.entry(family(&key, group));
-            let all = all.or_insert_with(|| BTreeSet::from([group.clone()]));
-            let other = all.first().filter(|_| !all.contains(group)).cloned();
+            let family = family(&key, group);
+            let own = [family.as_str(), group].concat();
+            if spellings.contains(&own) {
+                return true;
+            }
+            let first = spellings.range::<String, _>(&family..).next();
+            let other = first
+                .and_then(|first| first.strip_prefix(&family))
+                .map(str::to_owned);
+            spellings.extend(other.is_none().then_some(own));
             other.is_none_or(|known| {
                 // Unicode has two ways to write an accent, and they look the same.
                 if known.nfd().eq(group.nfd()) {
                     *group = known;
                     return true;
                 }
-                RowDoubt::SimilarGroup { known }.settle(row.line, group, choices, &mut file.preview)
+                RowDoubt::SimilarGroup { known }.settle(row.line, group, choices, preview)
             })
         });
     }
 }
 
 /// A column `id` is in doubt if it counts the rows, or if an ignored column has IMEIs.
-fn doubt_row_numbers(VehicleFile { rows, preview, .. }: &mut VehicleFile) {
-    let (Some(at), Some(first)) = (preview.place("device"), rows.first()) else {
-        return;
-    };
+fn title_of_row_numbers(file: &VehicleFile) -> Option<String> {
+    let (preview, first) = (&file.preview, file.rows().next()?);
+    let title = &preview.titles[preview.place("device")?];
     let is_imei = |text: &String| text.len() == IMEI_DIGITS && is_number(text);
     let mut cells = (preview.rows.iter()).flat_map(|row| row.cells.iter().zip(&preview.columns));
     let has_rival =
         !is_imei(&first.device) && cells.any(|(cell, name)| *name == "-" && is_imei(cell));
-    let counts = rows
-        .iter()
+    let counts = file
+        .rows()
         .zip(["1", "2"])
         .all(|(row, number)| row.device == number);
-    let (title, columns) = (preview.titles[at].clone(), preview.columns.join(","));
-    if plain(&title) == "id" && (counts || has_rival) {
-        let fault = FileFault::UnclearColumn { columns };
-        preview.refuse(preview.header, Some(("device", &title)), fault);
-        rows.clear();
-    }
+    (plain(title) == "id" && (counts || has_rival)).then(|| title.clone())
 }
 
 impl RowDoubt {

@@ -8,7 +8,9 @@ use meridian_shard::vehicles::Vehicle;
 use super::fields::VehicleField;
 use super::store::VEHICLES_MAX;
 use crate::spreadsheet::words::key_of;
-use crate::spreadsheet::{ColumnTitles, FileKind, FilePreview, Spreadsheet, without_marks};
+use crate::spreadsheet::{
+    ColumnTitles, FileKind, FilePreview, PackedRows, SheetRow, Spreadsheet, without_marks,
+};
 
 /// The labels of the form of a vehicle are titles, too.
 pub static VEHICLE_FILE: FileKind = FileKind {
@@ -68,6 +70,31 @@ pub(super) struct VehicleRow {
 }
 
 impl VehicleRow {
+    /// The cells have the order of [`VehicleField::ALL`].
+    pub(super) fn packed(mut self) -> SheetRow {
+        let cells = VehicleField::ALL.map(|field| match field.in_vehicle(&mut self.values) {
+            Some(place) => place.take().unwrap_or_default(),
+            None => std::mem::take(&mut self.device),
+        });
+        SheetRow::of(self.line, &cells.each_ref().map(String::as_str))
+    }
+
+    /// The opposite of [`VehicleRow::packed`].
+    pub(super) fn unpacked(row: SheetRow) -> Self {
+        let (line, mut device, mut values) = (row.line, String::new(), Vehicle::default());
+        for (field, text) in VehicleField::ALL.into_iter().zip(row.texts()) {
+            match field.in_vehicle(&mut values) {
+                Some(place) => *place = (!text.is_empty()).then(|| text.to_owned()),
+                None => device.push_str(text),
+            }
+        }
+        VehicleRow {
+            line,
+            device,
+            values,
+        }
+    }
+
     pub(super) fn key(&self, keys: &DeviceKeys) -> String {
         let region = self.values.region.as_deref().unwrap_or_default();
         keys.key(region, &self.device).into_owned()
@@ -78,16 +105,17 @@ impl VehicleRow {
 pub(super) struct VehicleFile {
     /// The columns that are fields, each with its index.
     pub(super) columns: Vec<(usize, VehicleField)>,
-    pub(super) rows: Vec<VehicleRow>,
+    /// See [`VehicleRow::packed`].
+    pub(super) packed: PackedRows,
     pub(super) preview: FilePreview,
 }
 
 impl VehicleFile {
     pub(super) fn of(sheet: Spreadsheet) -> Self {
-        let (mut preview, mut rows) = (sheet.preview, Vec::with_capacity(sheet.rows.len()));
+        let (mut preview, mut packed) = (sheet.preview, sheet.rows);
         let placed = |field: VehicleField| Some((preview.place(field.as_str())?, field));
         let columns = Vec::from_iter(VehicleField::ALL.into_iter().filter_map(placed));
-        for row in sheet.rows {
+        packed.rewrite(|row| {
             let (line, mut device, mut values) = (row.line, None, Vehicle::default());
             for &(at, field) in &columns {
                 let cell = without_marks(row.cell(at));
@@ -101,17 +129,35 @@ impl VehicleFile {
                     (Err(fault), _) => preview.refuse(line, Some((field.as_str(), cell)), fault),
                 }
             }
-            rows.extend(device.map(|device| VehicleRow {
-                line,
-                device,
-                values,
-            }));
-        }
+            device.map(|device| {
+                VehicleRow {
+                    line,
+                    device,
+                    values,
+                }
+                .packed()
+            })
+        });
         VehicleFile {
             columns,
-            rows,
+            packed,
             preview,
         }
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = VehicleRow> {
+        self.packed.iter().map(VehicleRow::unpacked)
+    }
+
+    /// Lets `stays` change each row, and keeps those for which it returns true.
+    pub(super) fn retain(
+        &mut self,
+        mut stays: impl FnMut(&mut VehicleRow, &mut FilePreview) -> bool,
+    ) {
+        self.packed.rewrite(|row| {
+            let mut row = VehicleRow::unpacked(row);
+            stays(&mut row, &mut self.preview).then(|| row.packed())
+        });
     }
 }
 

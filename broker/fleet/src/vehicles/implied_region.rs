@@ -38,6 +38,11 @@ impl<'a> ImpliedRegions<'a> {
         }
     }
 
+    /// Whether any device can get a region.
+    pub(super) fn has_candidates(&self) -> bool {
+        !self.candidates.is_empty()
+    }
+
     /// The keys that a device with this name can have.
     pub(super) fn keys_of(&self, device: &str) -> Vec<String> {
         let keys = self.node.cluster.agreed.device_keys();

@@ -1,14 +1,15 @@
 //! Adds or changes the vehicles of a file: all of them, or none.
+//!
+//! The rows stay packed. Each step unpacks one block of them at a time.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::collections::HashSet;
 
 use meridian_auth::Scope;
-use meridian_base::runtime;
 use meridian_node::catch_up::catch_up;
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
+use meridian_raft::long_work;
 use meridian_shard::log;
 use meridian_shard::vehicles::{self, Vehicle};
 use serde::Serialize;
@@ -17,12 +18,12 @@ use utoipa::ToSchema;
 use super::VehicleError;
 use super::doubts::{KnownFleet, ids_to_look_up};
 use super::fields::{VehicleFault, VehicleField};
-use super::file_rows::{VEHICLE_FILE, VehicleFile};
+use super::file_rows::{VEHICLE_FILE, VehicleFile, VehicleRow};
 use super::implied_region::ImpliedRegions;
 use super::read::{self, VehicleSearch};
 use super::seen::SeenVehicles;
 use super::store::{self, VEHICLES_MAX};
-use crate::spreadsheet::{FileChoices, FilePreview, Spreadsheet};
+use crate::spreadsheet::{FileChoices, FilePreview, RepeatedKeys, RowBlock, Spreadsheet};
 
 /// The result of an import.
 #[derive(Debug, Default, Serialize, ToSchema)]
@@ -42,106 +43,146 @@ pub struct ImportedVehicles {
     preview: Option<FilePreview>,
 }
 
-/// Imports a file, or with `is_trial` returns its preview. `scope` must cover each of its vehicles
-/// before and after.
-pub async fn import_file(
-    node: &Arc<Node>,
+/// An import that is checked, and not yet stored.
+pub struct PlannedImport {
+    result: ImportedVehicles,
+    /// Empty for a trial.
+    changes: Vec<log::VehicleChange>,
+}
+
+impl PlannedImport {
+    pub fn changes(&self) -> &[log::VehicleChange] {
+        &self.changes
+    }
+
+    pub async fn store(self, node: &Node, scope: &Scope) -> Result<ImportedVehicles, VehicleError> {
+        if !self.changes.is_empty() {
+            store::change(node, scope, self.changes).await?;
+        }
+        Ok(self.result)
+    }
+}
+
+/// Checks a file. With `is_trial`, the result has its preview instead of changes. `scope` must
+/// cover each of its vehicles before and after.
+pub async fn plan_import(
+    node: &Node,
     scope: &Scope,
     bytes: impl AsRef<[u8]> + Send + 'static,
     choices: FileChoices,
     is_trial: bool,
-) -> Result<ImportedVehicles, VehicleError> {
+) -> Result<PlannedImport, VehicleError> {
     catch_up(node).await?;
     let sheet = Spreadsheet::read(bytes, &VEHICLE_FILE, choices.clone()).await;
-    let file = with_regions(node, scope, sheet.ok_or(VehicleError::FileTooLong)?).await?;
-    let rule = node.cluster.agreed.device_keys();
-    let listed = runtime::blocking(move || {
-        let mut keys = Vec::new();
-        for row in &file.rows {
-            let region = row.values.region.as_deref().unwrap_or_default();
-            keys.extend(
-                ids_to_look_up(row)
-                    .iter()
-                    .map(|id| rule.key(region, id).into_owned()),
-            );
-            keys.extend(is_trial.then(|| row.key(&rule)));
-        }
-        (keys, file)
-    });
-    let (keys, mut file) = listed.await;
-    let fleet = known_fleet(node, scope, &keys).await?;
-    let settled = runtime::blocking(move || {
+    let sheet = sheet.ok_or(VehicleError::FileTooLong)?;
+    let mut file = aside(|| VehicleFile::of(sheet));
+    add_regions(node, scope, &mut file).await?;
+    let fleet = known_fleet(node, scope, &file).await?;
+    let rule = fleet.keys;
+    let repeated = aside(|| {
         fleet.settle(&mut file, &choices);
-        let keys = Vec::from_iter(file.rows.iter().map(|row| row.key(&fleet.keys)));
-        let reporting = keys.iter().filter(|key| fleet.reporting.contains(*key));
-        (reporting.count(), keys, file)
+        drop(fleet);
+        RepeatedKeys::among(file.packed.count(), file.rows().map(|row| row.key(&rule)))
     });
-    let (known_devices, keys, file) = settled.await;
-    let seen = SeenVehicles::read(node, scope, keys).await?;
-    let planner = Arc::clone(node);
-    let (changes, mut result, preview) =
-        runtime::blocking(move || plan(&planner, &seen, file)).await;
+    let mut planner = RowPlanner {
+        columns: file.columns,
+        preview: file.preview,
+        repeated,
+        result: ImportedVehicles::default(),
+        changes: (!is_trial).then(|| Vec::with_capacity(file.packed.count())),
+    };
+    let mut known_devices = 0;
+    for block in file.packed.blocks {
+        let keys = keys_in(&block, |row| vec![row.key(&rule)]).await;
+        if is_trial {
+            known_devices += reporting(node, scope, &keys).await?.len();
+        }
+        let seen = SeenVehicles::read(node, scope, keys).await?;
+        planner.add(node, &seen, &block);
+    }
+    let (mut result, preview) = (planner.result, planner.preview);
+    result.ignored_columns = preview.ignored();
     if is_trial {
         (result.known_devices, result.preview) = (Some(known_devices), Some(preview.finished()));
-        return Ok(result);
-    }
-    if !preview.mistakes.is_empty() {
+    } else if !preview.mistakes.is_empty() {
         return Err(VehicleError::Mistakes(preview.mistakes));
     }
-    if !changes.is_empty() {
-        store::change(node, scope, changes).await?;
-    }
-    Ok(result)
+    let changes = planner.changes.unwrap_or_default();
+    Ok(PlannedImport { result, changes })
 }
 
-/// The vehicles of a sheet. A row without a region gets the implied one.
-async fn with_regions(
-    node: &Arc<Node>,
+/// Works on all rows without holding up other tasks.
+fn aside<T>(work: impl FnOnce() -> T) -> T {
+    long_work(usize::MAX, work)
+}
+
+/// Begins the work on a block, which is short. Other tasks run between two blocks.
+async fn keys_in(block: &RowBlock, of_row: impl Fn(VehicleRow) -> Vec<String>) -> Vec<String> {
+    tokio::task::yield_now().await;
+    block
+        .iter()
+        .map(VehicleRow::unpacked)
+        .flat_map(of_row)
+        .collect()
+}
+
+/// Gives each row without a region the implied one.
+async fn add_regions(
+    node: &Node,
     scope: &Scope,
-    sheet: Spreadsheet,
-) -> Result<VehicleFile, QueryFailure> {
-    let read = {
-        let (node, scope) = (Arc::clone(node), scope.clone());
-        runtime::blocking(move || {
-            let (file, implied) = (VehicleFile::of(sheet), ImpliedRegions::new(&node, &scope));
-            let open = file.rows.iter().filter(|row| row.values.region.is_none());
-            (
-                Vec::from_iter(open.flat_map(|row| implied.keys_of(&row.device))),
-                file,
-            )
-        })
-    };
-    let (keys, mut file) = read.await;
-    let seen = SeenVehicles::read(node, scope, keys).await?;
-    let (node, scope) = (Arc::clone(node), scope.clone());
-    let completed = runtime::blocking(move || {
-        let implied = ImpliedRegions::new(&node, &scope);
-        for row in file
-            .rows
-            .iter_mut()
-            .filter(|row| row.values.region.is_none())
-        {
-            row.values.region = implied.of(&row.device, &seen);
-        }
-        file
-    });
-    Ok(completed.await)
+    file: &mut VehicleFile,
+) -> Result<(), QueryFailure> {
+    let implied = ImpliedRegions::new(node, scope);
+    if !implied.has_candidates() {
+        return Ok(());
+    }
+    for block in &mut file.packed.blocks {
+        let keys = keys_in(block, |row| match row.values.region {
+            Some(_) => Vec::new(),
+            None => implied.keys_of(&row.device),
+        });
+        let seen = SeenVehicles::read(node, scope, keys.await).await?;
+        block.rewrite(|row| {
+            let mut row = VehicleRow::unpacked(row);
+            row.values.region = row.values.region.or_else(|| implied.of(&row.device, &seen));
+            Some(row.packed())
+        });
+    }
+    Ok(())
 }
 
-/// All vehicles of the scope, and its devices among `keys`.
-async fn known_fleet(
+/// Those of `keys` whose devices have sent a position.
+async fn reporting(
     node: &Node,
     scope: &Scope,
     keys: &[String],
-) -> Result<KnownFleet, QueryFailure> {
-    let mut reporting = HashSet::new();
+) -> Result<Vec<String>, QueryFailure> {
+    let mut found = Vec::new();
     for keys in keys.chunks(ANSWER_DEVICES_MAX) {
         let states = DeviceStates::read_for_rights(node, scope, keys).await?;
-        reporting.extend(
+        found.extend(
             keys.iter()
                 .filter(|key| states.view(key).is_some())
                 .cloned(),
         );
+    }
+    Ok(found)
+}
+
+/// All vehicles of the scope, and those of its devices that decide a doubt about `file`.
+async fn known_fleet(
+    node: &Node,
+    scope: &Scope,
+    file: &VehicleFile,
+) -> Result<KnownFleet, QueryFailure> {
+    let (rule, mut found) = (node.cluster.agreed.device_keys(), HashSet::new());
+    for block in &file.packed.blocks {
+        let keys = keys_in(block, |row| {
+            let region = row.values.region.as_deref().unwrap_or_default();
+            let ids = ids_to_look_up(&row).into_iter();
+            ids.map(|id| rule.key(region, &id).into_owned()).collect()
+        });
+        found.extend(reporting(node, scope, &keys.await).await?);
     }
     let all = VehicleSearch {
         text: String::new(),
@@ -151,65 +192,69 @@ async fn known_fleet(
     };
     Ok(KnownFleet {
         vehicles: read::list(node, scope, all).await?,
-        keys: node.cluster.agreed.device_keys(),
-        reporting,
+        keys: rule,
+        reporting: found,
     })
 }
 
-/// The changes that a file makes if its preview has no mistakes. `seen` has the keys of its rows.
-fn plan(
-    node: &Node,
-    seen: &SeenVehicles,
-    file: VehicleFile,
-) -> (Vec<log::VehicleChange>, ImportedVehicles, FilePreview) {
-    let (known, keys) = (store::all(node), node.cluster.agreed.device_keys());
-    let (mut preview, mut changes) = (file.preview, Vec::new());
-    let mut result = ImportedVehicles {
-        ignored_columns: preview.ignored(),
-        ..ImportedVehicles::default()
-    };
-    let mut lines: HashMap<String, usize> = HashMap::new();
-    for mut row in file.rows {
-        let (line, device) = (row.line, &row.device);
-        let mut refuse = |field: VehicleField, value: &str, fault: VehicleFault| {
-            preview.refuse(line, Some((field.as_str(), value)), fault);
-        };
-        let region = row.values.region.as_deref().unwrap_or_default();
-        if keys.by_region && region.is_empty() {
-            refuse(VehicleField::Region, "", VehicleFault::Empty);
-            continue;
-        }
-        let key = row.key(&keys);
-        let first_line = *lines.entry(key.clone()).or_insert(line);
-        let former = known.get(&key).map(|vehicle| &**vehicle);
-        let mut vehicle = former.cloned().unwrap_or_default();
-        // The file may have no column for it.
-        vehicle.region = row.values.region.clone().or(vehicle.region);
-        for (_, field) in &file.columns {
-            let places = (
-                field.in_vehicle(&mut vehicle),
-                field.in_vehicle(&mut row.values),
-            );
-            if let (Some(place), Some(value)) = places {
-                *place = value.take();
+/// Collects the changes that a file makes if its preview has no mistakes.
+struct RowPlanner {
+    columns: Vec<(usize, VehicleField)>,
+    preview: FilePreview,
+    repeated: RepeatedKeys,
+    result: ImportedVehicles,
+    /// `None` for a trial.
+    changes: Option<Vec<log::VehicleChange>>,
+}
+
+impl RowPlanner {
+    /// `seen` has the keys of the rows.
+    fn add(&mut self, node: &Node, seen: &SeenVehicles, block: &RowBlock) {
+        let (known, keys) = (store::all(node), node.cluster.agreed.device_keys());
+        let (preview, result) = (&mut self.preview, &mut self.result);
+        for mut row in block.iter().map(VehicleRow::unpacked) {
+            let (line, device) = (row.line, &row.device);
+            let mut refuse = |field: VehicleField, value: &str, fault: VehicleFault| {
+                preview.refuse(line, Some((field.as_str(), value)), fault);
+            };
+            let region = row.values.region.as_deref().unwrap_or_default();
+            if keys.by_region && region.is_empty() {
+                refuse(VehicleField::Region, "", VehicleFault::Empty);
+                continue;
+            }
+            let key = row.key(&keys);
+            let first_line = self.repeated.first_line(&key, line);
+            let former = known.get(&key).map(|vehicle| &**vehicle);
+            let mut vehicle = former.cloned().unwrap_or_default();
+            // The file may have no column for it.
+            vehicle.region = row.values.region.clone().or(vehicle.region);
+            for (_, field) in &self.columns {
+                let places = (
+                    field.in_vehicle(&mut vehicle),
+                    field.in_vehicle(&mut row.values),
+                );
+                if let (Some(place), Some(value)) = places {
+                    *place = value.take();
+                }
+            }
+            let is_seen = |vehicle: &Vehicle| seen.has(&key, vehicle);
+            if first_line != line {
+                refuse(
+                    VehicleField::Device,
+                    device,
+                    VehicleFault::Repeated { first_line },
+                );
+            } else if !former.is_none_or(is_seen) || !is_seen(&vehicle) {
+                refuse(VehicleField::Device, device, VehicleFault::OtherRegion);
+            } else if former == Some(&vehicle) {
+                result.unchanged += 1;
+            } else {
+                result.added += usize::from(former.is_none());
+                result.changed += usize::from(former.is_some());
+                if let Some(changes) = &mut self.changes {
+                    changes.push(vehicles::change(key, Some(&vehicle)));
+                }
             }
         }
-        let is_seen = |vehicle: &Vehicle| seen.has(&key, vehicle);
-        if first_line != line {
-            refuse(
-                VehicleField::Device,
-                device,
-                VehicleFault::Repeated { first_line },
-            );
-        } else if !former.is_none_or(is_seen) || !is_seen(&vehicle) {
-            refuse(VehicleField::Device, device, VehicleFault::OtherRegion);
-        } else if former == Some(&vehicle) {
-            result.unchanged += 1;
-        } else {
-            result.added += usize::from(former.is_none());
-            result.changed += usize::from(former.is_some());
-            changes.push(vehicles::change(key, Some(&vehicle)));
-        }
     }
-    (changes, result, preview)
 }

@@ -63,6 +63,9 @@ async fn read_parts(
     bytes_max: usize,
     pause_max: Duration,
 ) -> Result<Bytes, HttpProblem> {
+    let announced = axum::body::HttpBody::size_hint(&body)
+        .lower()
+        .min(bytes_max as u64) as usize;
     let mut body = Limited::new(body, bytes_max);
     // One buffer: a list of parts of one byte each would need many times their size.
     let mut whole: Vec<u8> = Vec::new();
@@ -72,7 +75,15 @@ async fn read_parts(
             Ok(Some(Ok(frame))) => {
                 let part = frame.into_data().unwrap_or_default();
                 if whole.len() + part.len() > whole.capacity() {
-                    long_copy(whole.len(), || whole.reserve(part.len()));
+                    // Each outgrown buffer stays in memory for a while. But a client must send a
+                    // sixteenth of the size that it announces before it gets room for all.
+                    let is_credible = whole.len() + part.len() >= announced / 16;
+                    let rest = if is_credible {
+                        announced.saturating_sub(whole.len())
+                    } else {
+                        0
+                    };
+                    long_copy(whole.len(), || whole.reserve(rest.max(part.len())));
                 }
                 whole.extend_from_slice(&part);
             }

@@ -37,8 +37,8 @@ impl OperationError for AccountChangeError {
 pub fn record(kind: &str, name: &str, value: Option<&impl Serialize>) -> log::AccountChange {
     let json = value.map(|value| serde_json::to_vec(value).expect("an account is valid JSON"));
     log::AccountChange {
-        key: format!("{kind}{name}"),
-        json: json.map(Into::into),
+        key: [kind, name].concat(),
+        json: json.map(|json| json.into_boxed_slice().into()),
     }
 }
 

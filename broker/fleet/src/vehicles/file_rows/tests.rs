@@ -19,7 +19,7 @@ fn names(bytes: &[u8]) -> Vec<(usize, String, String)> {
     let file = read(bytes);
     assert!(file.preview.mistakes.is_empty(), "{:?}", file.preview);
     let row = |row: VehicleRow| (row.line, row.device, row.values.name.unwrap_or_default());
-    file.rows.into_iter().map(row).collect()
+    file.rows().map(row).collect()
 }
 
 #[test]
@@ -88,10 +88,7 @@ fn an_exported_file_has_no_formula_and_is_read_back_unchanged() {
     for separator in *b",;" {
         let bytes = write([("-7", &vehicle)].into_iter(), separator).unwrap();
         assert!(String::from_utf8_lossy(&bytes).contains("'=1+1"));
-        let file = read(&bytes);
-        assert_eq!(
-            (&*file.rows[0].device, &file.rows[0].values),
-            ("-7", &vehicle)
-        );
+        let row = read(&bytes).rows().next().unwrap();
+        assert_eq!((&*row.device, &row.values), ("-7", &vehicle));
     }
 }
