@@ -16,6 +16,7 @@ use crate::cluster_user::ClusterUser;
 use crate::foreign_hashes::ForeignHashes;
 use crate::peer::AddressGroup;
 use crate::turns::HashTurn;
+use crate::users::Users;
 use crate::verified::VerifiedPasswords;
 
 /// A hash of no password, with the cost of those that [`password::hash`] makes.
@@ -45,6 +46,12 @@ impl Authenticator {
     #[must_use]
     pub fn has_hash(&self, user: &str) -> Option<Arc<str>> {
         self.user(user).map(|user| user.hash)
+    }
+
+    /// The present version of the users file, if this node has one.
+    #[must_use]
+    pub fn file_users(&self) -> Option<Arc<Users>> {
+        self.users.read().clone()
     }
 
     /// Whether the users file has a user of this name.

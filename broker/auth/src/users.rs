@@ -216,7 +216,7 @@ impl Users {
     }
 
     /// The names of all users.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.hashes.keys().map(|name| &**name)
     }
 

@@ -69,7 +69,7 @@ async fn is_removal(node: &Node, account: &log::AccountChange) -> bool {
     }
 }
 
-async fn is_upgraded(node: &Node) -> bool {
+pub(super) async fn is_upgraded(node: &Node) -> bool {
     node.broker
         .tracking
         .log_format

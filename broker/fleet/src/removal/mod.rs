@@ -7,6 +7,7 @@ mod accounts;
 mod devices;
 mod error;
 mod events;
+mod file_users;
 mod notices;
 mod records;
 mod scrub;
@@ -30,6 +31,10 @@ pub fn start(node: &Arc<Node>) {
     node.start_duty(accounts::RemovalCompletion::new(node));
     node.start_duty(BrowserUpkeep(Arc::clone(node)));
     node.spawn(BrowserUpkeep::follow_own_file(Arc::clone(node)));
+    node.shards
+        .questions
+        .register(file_users::UsersInFile(Arc::downgrade(node)));
+    node.spawn(file_users::follow(Arc::clone(node)));
     node.start_duty(scrub::ScrubStart(Arc::clone(node)));
     node.spawn(scrub::follow(Arc::clone(node)));
 }
