@@ -21,7 +21,8 @@ from tenant_streams import Subscriptions
 
 @pytest.fixture(scope="module")
 def provider(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
-    with provider_of_node(tmp_path_factory.mktemp("request-limits")) as api:
+    limits = '[limits]\nmax_retained_bytes_per_tenant = "100KB"'
+    with provider_of_node(tmp_path_factory.mktemp("request-limits"), limits) as api:
         api.done("PUT", "tenants/acme",
                  {"regions": ["acme:hel", "acme:oulu"], "limits": {"fences": 3}})
         api.done("PUT", "tenants/zeta", {"regions": ["zeta:hel", "zeta:oulu"]})
@@ -35,6 +36,34 @@ def program(provider: Api, name: str, role: str = "admin", **more: Any) -> Api:
 
 def collection(*features: Any) -> dict[str, Any]:
     return {"type": "FeatureCollection", "features": features}
+
+
+def test_short_rows_need_little_memory(provider: Api) -> None:
+    body = "\n".join(["device", *(f"d{at}" for at in range(40_000)), "d7"]).encode()
+    with peak(provider.node) as growth:
+        answer = provider.done("POST", "vehicles?dry_run=true", body)
+    assert growth.bytes < 5 * len(body) + 8 * MIB
+    (mistake,) = answer["preview"]["mistakes"]
+    assert (answer["added"], mistake["line"], mistake["first_line"]) == (40_000, 40_002, 9)
+
+
+def test_all_users_and_tokens_of_a_tenant_have_one_share_of_retained_bytes(provider: Api) -> None:
+    def retain(api: Api, topic: str, size: int = 40_000) -> int:
+        message = {"topic": f"tenants/{topic}", "qos": 1, "retain": True, "payload": "x" * size}
+        return api.call("POST", "publish", message).status
+
+    acme, zeta = program(provider, "acme:retains"), program(provider, "zeta:retains")
+    add_user(acme, "sensor")
+    with Client(provider.node, "sensor@acme") as sensor:
+        assert retain(acme, "acme/a") == retain(acme, "acme/small", 1) == 204
+        assert sensor.publish("tenants/acme/b", "x" * 40_000, retain=True) < 0x80
+        assert sensor.publish("tenants/acme/c", "x" * 40_000, retain=True) == 0x97
+        assert retain(acme, "acme/c") == retain(acme, "acme/small") == 429
+        assert retain(acme, "acme/a") == retain(zeta, "zeta/a") == 204
+        assert retain(acme, "acme/b", 0) == 204
+        # Only the next count of the shards finds the room, and it must find the other messages.
+        until(lambda: retain(acme, "acme/c") == 204)
+        assert retain(acme, "acme/d") == 429
 
 
 def test_connections_share_their_rules_and_one_client_has_a_limit(provider: Api) -> None:

@@ -150,7 +150,8 @@ async fn publish_for(
             HttpProblem::too_many(match broker.memory.is_short() {
                 true => "the node has no room for further retained messages",
                 false => {
-                    "you have reached limits.max_retained_per_user: clear some of your messages"
+                    "you have reached limits.max_retained_per_user or \
+                     limits.max_retained_bytes_per_tenant: clear some of your messages"
                 }
             })
         })?;

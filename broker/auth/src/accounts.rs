@@ -212,6 +212,13 @@ impl ClusterAccounts {
         self.tables.read().tenants.of_region(region).cloned()
     }
 
+    /// The tenant of a user, or of a caller of the API with a named token.
+    #[must_use]
+    pub fn tenant_of_publisher(&self, name: &str) -> Option<Arc<Tenant>> {
+        let of_token = || self.tenant_of_id(name.strip_prefix(NamedToken::CALLER_PREFIX)?);
+        self.tenant_of_user(name).or_else(of_token)
+    }
+
     /// The tenant whose `NAME:` begins `id`, also if it is removed.
     #[must_use]
     pub fn tenant_of_id(&self, id: &str) -> Option<Arc<Tenant>> {

@@ -52,6 +52,9 @@ pub struct NamedToken {
 }
 
 impl NamedToken {
+    /// With the name of a token, this gives the name of its caller.
+    pub const CALLER_PREFIX: &str = "token:";
+
     pub(crate) fn new(name: Arc<str>, record: TokenRecord) -> Self {
         NamedToken {
             name,

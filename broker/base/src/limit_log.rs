@@ -99,7 +99,8 @@ impl Limit {
             }
             Limit::Areas => "subscription refused: the client or the node follows too many areas",
             Limit::Retained => {
-                "retained message refused: its user has as many as limits.max_retained_per_user allows"
+                "retained message refused: its user has as many as limits.max_retained_per_user \
+                 allows, or its tenant has reached limits.max_retained_bytes_per_tenant"
             }
             Limit::Packet => "packet refused: it is larger than limits.max_packet allows",
             Limit::ReceiveMaximum => {

@@ -91,8 +91,8 @@ keys! {
                 None => DEVICE_RATE.to_owned(),
             },
         ),
-        /// Memory of the process. Above it, no further messages are retained or queued for offline
-        /// clients.
+        /// Memory of the process. Above it, no further messages are retained, and long queues of
+        /// offline clients lose new ones.
         max_memory: Option<u64> = Key::measured(&BYTES, 64 << 20..=1 << 40)
             .by_default("seven tenths of the available memory"),
         /// Retained messages that one user has published. The default is high because a fleet may
@@ -100,6 +100,10 @@ keys! {
         /// value applies.
         max_retained_per_user: PerUser =
             Key::measured_or_off(&COUNT, 1..=1_000_000_000).or(100_000).then(per_user),
+        /// Size of the retained messages that the users of one tenant have published. Each message
+        /// counts 512 bytes more than it has.
+        max_retained_bytes_per_tenant: Option<u64> = Key::measured(&BYTES, 1 << 10..=1 << 40)
+            .by_default("a fifth of `max_memory`"),
         /// Subscriptions of one session. Some programs have one for each value that they show.
         max_subscriptions: usize = Key::count(1..=1_000_000).or(10_000).narrow(),
         /// The longest time that a session may outlive its connection.

@@ -1,7 +1,7 @@
 //! Retained messages: the last one of each topic, for later subscribers [MQTT-3.3.1-5].
 
-use std::collections::{BTreeSet, HashMap};
-use std::ops::ControlFlow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use meridian_mqtt::text::Text;
@@ -20,8 +20,8 @@ pub(crate) struct RetainedMessages {
     by_topic: TopicMap<log::Retained>,
     /// Expiry times in epoch milliseconds, for the messages that have one.
     expiring: BTreeSet<(i64, TopicName)>,
-    /// Number of messages by publishing user. Clients without a user count under the empty name.
-    of_user: HashMap<String, usize>,
+    /// The messages by publishing user. Clients without a user count under the empty name.
+    of_user: BTreeMap<String, MessageTotals>,
     /// Number and bytes of the messages, without those that have moved to another shard.
     kept: MessageTotals,
 }
@@ -90,9 +90,9 @@ impl RetainedMessages {
         if let Some(user) = user_of(&retained) {
             // Avoids a copy of the name if the user is known.
             match self.of_user.get_mut(user) {
-                Some(count) => *count += 1,
+                Some(totals) => *totals = *totals + kept(&retained),
                 None => {
-                    self.of_user.insert(user.to_owned(), 1);
+                    self.of_user.insert(user.to_owned(), kept(&retained));
                 }
             }
         }
@@ -137,10 +137,10 @@ impl RetainedMessages {
             self.expiring.remove(&(expires, topic.clone()));
         }
         if let Some(user) = old.and_then(user_of)
-            && let Some(count) = self.of_user.get_mut(user)
+            && let Some(totals) = self.of_user.get_mut(user)
         {
-            *count -= 1;
-            if *count == 0 {
+            totals.change(old.map(kept).unwrap_or_default(), MessageTotals::default());
+            if totals.messages == 0 {
                 self.of_user.remove(user);
             }
         }
@@ -163,12 +163,25 @@ impl RetainedMessages {
     /// Number of messages that `user` has published. The empty name stands for all clients without
     /// a user.
     pub(crate) fn count_of(&self, user: &str) -> usize {
-        self.of_user.get(user).copied().unwrap_or_default()
+        self.of_user
+            .get(user)
+            .map_or(0, |totals| totals.messages as usize)
     }
 
     /// The users that have messages, each with their number, in any order.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&str, usize)> {
-        (self.of_user.iter()).map(|(user, count)| (user.as_str(), *count))
+        (self.of_user.iter()).map(|(user, totals)| (user.as_str(), totals.messages as usize))
+    }
+
+    /// The users behind the name `after`, by name, each with its messages.
+    pub(crate) fn totals_after(&self, after: &str, count: usize) -> Vec<(String, MessageTotals)> {
+        let users = self
+            .of_user
+            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        users
+            .take(count)
+            .map(|(user, totals)| (user.clone(), *totals))
+            .collect()
     }
 
     /// The retained message of `topic`, if a client published it.

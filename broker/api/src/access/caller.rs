@@ -43,7 +43,7 @@ const SESSION_ENDED: &str = "the session has ended: sign in again";
 /// The name of the user in the audit log that has the API token.
 pub(crate) const API_TOKEN: &str = "api_token";
 /// The same before the name of a named token.
-pub(crate) const NAMED_TOKEN: &str = "token:";
+pub(crate) const NAMED_TOKEN: &str = NamedToken::CALLER_PREFIX;
 
 /// When a node has last made sure that it has all changes of the accounts.
 #[derive(Default)]

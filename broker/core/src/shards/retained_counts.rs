@@ -44,6 +44,7 @@ impl Question for RetainedUsage {
             of_user: state.retained_count_of(&query.user) as u64,
             topic_user: there.map(|there| there.publisher_user.clone()),
             topic_bytes: there.map_or(0, |there| there.payload.len() as u64),
+            topic_message_bytes: there.map_or(0, meridian_shard::message_bytes),
             largest,
             others_max,
         })

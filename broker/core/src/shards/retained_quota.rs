@@ -19,10 +19,11 @@ use futures::future::join_all;
 use meridian_base::memory::Memory;
 use meridian_mqtt::text::Text;
 use meridian_proto::cluster::v1;
+use meridian_shard::message_bytes;
 use parking_lot::Mutex;
 
 use super::retained_counts::{LARGEST_USERS, RemoteCounts, RetainedUsage};
-use super::{Respondent, Shard, Shards, Unanswered};
+use super::{Respondent, RetainedShares, Shard, Shards, Unanswered};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::PerUser;
 
@@ -35,6 +36,7 @@ const COUNT_AGE_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct RetainedQuota {
     per_user_max: PerUser,
+    shares: RetainedShares,
     memory: Arc<Memory>,
     usage: Arc<Mutex<QuotaUsage>>,
     /// Held while the shards count.
@@ -48,7 +50,7 @@ struct QuotaUsage {
     remote: RemoteCounts,
 }
 
-/// The user has reached the limit, or memory is short.
+/// The user or its tenant has reached a limit, or memory is short.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OverQuota;
 
@@ -67,9 +69,10 @@ pub struct Reserved {
 impl RetainedQuota {
     /// Creates the quota. `per_user_max` has the limits of the users.
     #[must_use]
-    pub fn new(per_user_max: PerUser, memory: Arc<Memory>) -> Self {
+    pub fn new(per_user_max: PerUser, shares: RetainedShares, memory: Arc<Memory>) -> Self {
         RetainedQuota {
             per_user_max,
+            shares,
             memory,
             usage: Arc::default(),
             counting: tokio::sync::Mutex::new(()),
@@ -80,6 +83,27 @@ impl RetainedQuota {
     /// clears the topic, or if it replaces a message of the same user. `None` if other nodes must
     /// be asked: see [`RetainedQuota::reserve`].
     pub fn try_reserve(&self, message: &RoutedMessage, shards: &Shards) -> Option<Reservation> {
+        let Some(tenant) = self.shares.tenant_of(message) else {
+            return self.try_for_user(message, shards);
+        };
+        if !self.shares.is_current() {
+            return None;
+        }
+        let Ok(room) = self.try_for_user(message, shards)? else {
+            return Some(Err(OverQuota));
+        };
+        let there = home_of(message, shards).replica().map(|state| {
+            let there = state.retained_message(&message.topic)?;
+            Some((there.publisher_user.clone(), message_bytes(there)))
+        });
+        let is_certain = there.is_some();
+        match self.shares.take(&tenant, message, there.flatten()) {
+            true => Some(Ok(room)),
+            false => is_certain.then_some(Err(OverQuota)),
+        }
+    }
+
+    fn try_for_user(&self, message: &RoutedMessage, shards: &Shards) -> Option<Reservation> {
         if !message.retain || message.payload.is_empty() {
             return Some(Ok(None));
         }
@@ -154,20 +178,37 @@ impl RetainedQuota {
         message: &RoutedMessage,
         shards: &Shards,
     ) -> Result<Reservation, Unanswered> {
+        let reservation = self.ask_for_user(message, shards).await?;
+        let Some(tenant) = self
+            .shares
+            .tenant_of(message)
+            .filter(|_| reservation.is_ok())
+        else {
+            return Ok(reservation);
+        };
+        self.shares.update(shards).await;
+        let there = ask_for_topic(message, shards).await?;
+        let there = there.topic_user.zip(Some(there.topic_message_bytes));
+        Ok(if self.shares.take(&tenant, message, there) {
+            reservation
+        } else {
+            Err(OverQuota)
+        })
+    }
+
+    async fn ask_for_user(
+        &self,
+        message: &RoutedMessage,
+        shards: &Shards,
+    ) -> Result<Reservation, Unanswered> {
         let (user, max) = (user_of(message), self.max_of(message));
         if max.is_some() {
             self.count_again(shards).await;
-            if let Some(reservation) = self.try_reserve(message, shards) {
+            if let Some(reservation) = self.try_for_user(message, shards) {
                 return Ok(reservation);
             }
         }
-        let query = v1::RetainedUsageQuery {
-            topic: message.topic.as_str().to_owned(),
-            ..Default::default()
-        };
-        let home = home_of(message, shards);
-        let there = shards.ask(home, &RetainedUsage, query, Respondent::Replica);
-        let there = there.await?;
+        let there = ask_for_topic(message, shards).await?;
         let there = (there.topic_user.as_deref()).map(|user| (user, there.topic_bytes));
         if let Some(decided) = decide_by_topic(message, there, self.memory.is_short()) {
             return Ok(decided);
@@ -250,6 +291,20 @@ fn decide_by_topic(
     }
     let own = message.owner.user.as_ref().map_or("", Text::as_str);
     there.filter(|(user, _)| *user == own).map(|_| Ok(None))
+}
+
+async fn ask_for_topic(
+    message: &RoutedMessage,
+    shards: &Shards,
+) -> Result<v1::RetainedUsageAnswer, Unanswered> {
+    let query = v1::RetainedUsageQuery {
+        topic: message.topic.as_str().to_owned(),
+        ..Default::default()
+    };
+    let home = home_of(message, shards);
+    shards
+        .ask(home, &RetainedUsage, query, Respondent::Replica)
+        .await
 }
 
 async fn ask_each(

@@ -150,7 +150,7 @@ impl<'a> ClientTracer<'a> {
                     self.why_refused(RequestedTopic::Publish(&message.topic))
                 }
                 PublicationRefusal::OverQuota => {
-                    "the user has as many retained messages as it may".to_owned()
+                    "the user or its tenant has as many retained messages as it may".to_owned()
                 }
                 PublicationRefusal::DiskFull | PublicationRefusal::DiskFullForResent => {
                     "the disks of the shard are full".to_owned()

@@ -26,7 +26,8 @@ use meridian_core::replicas::Replicas;
 use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
 use meridian_core::shards::{
-    GroupBackend, MetaMachine, RedirectQueue, Redirects, RetainedQuota, ShardContext, Shards,
+    GroupBackend, MetaMachine, RedirectQueue, Redirects, RetainedQuota, RetainedShares,
+    ShardContext, Shards,
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tenants::TenantTopicsByUser;
@@ -264,7 +265,12 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
     let memory = Arc::clone(&dispatch.memory);
     let limits = options.limits;
     let (client_rates, user_rates) = limits.publish_rates();
-    let retained_quota = RetainedQuota::new(limits.max_retained_per_user, Arc::clone(&memory));
+    let of_tenant = limits
+        .max_retained_bytes_per_tenant
+        .unwrap_or(memory.bytes_max() / 5);
+    let shares = RetainedShares::new(of_tenant, options.auth.cluster(), &cluster.groups.shards);
+    let retained_quota =
+        RetainedQuota::new(limits.max_retained_per_user, shares, Arc::clone(&memory));
     let positions = Arc::new(ShardPositions::new(Arc::clone(&cluster.groups.shards)));
     let connected_members = {
         let dispatch = Arc::clone(&dispatch);

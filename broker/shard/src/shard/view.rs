@@ -343,6 +343,13 @@ impl ShardState {
         self.retained.counts()
     }
 
+    /// The retained messages of the first `count` users behind the name `after`.
+    #[must_use]
+    pub fn retained_totals_after(&self, after: &str, count: usize) -> Vec<(String, MessageTotals)> {
+        self.expect_replica();
+        self.retained.totals_after(after, count)
+    }
+
     /// The retained message that a client has published to `topic`.
     #[must_use]
     pub fn retained_message(&self, topic: &TopicName) -> Option<&log::Message> {

@@ -1,0 +1,167 @@
+//! Limits the size of the retained messages of each tenant, so that none fills the memory of all.
+//!
+//! `publish ─► quota ─► **shares**`. While retained messages of tenants come, the shards count
+//! once a second. Between two counts, this node adds the messages that it has accepted.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_base::runtime;
+use meridian_proto::cluster::v1;
+use parking_lot::Mutex;
+
+use super::{Question, Respondent, Shard, Shards};
+use crate::router::{RoutedMessage, ShardIndex};
+
+/// The memory of a retained message beside its content.
+const MESSAGE_BYTES: u64 = 512;
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// Up to this age, other messages use the last count while the shards count.
+const COUNT_AGE_MAX: Duration = Duration::from_secs(3);
+/// Users that are copied while a shard is locked.
+const USERS_MAX: usize = 1000;
+
+/// The size of the retained messages of each tenant in one shard.
+#[derive(Debug, Clone)]
+struct RetainedBytes(Arc<ClusterAccounts>);
+
+impl Question for RetainedBytes {
+    const NAME: &'static str = "retained_bytes";
+    /// A publisher waits for the answers of all shards.
+    const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(900);
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    type Query = ();
+    type Answer = v1::RetainedBytesAnswer;
+
+    async fn answer(&self, _: &Shards, shard: &Shard, (): ()) -> Result<Self::Answer, String> {
+        let (mut by_tenant, mut after) = (BTreeMap::new(), String::new());
+        loop {
+            let users = shard
+                .answering_replica()?
+                .retained_totals_after(&after, USERS_MAX);
+            let is_last = users.len() < USERS_MAX;
+            for (user, totals) in users {
+                if let Some(tenant) = self.0.tenant_of_publisher(&user) {
+                    *by_tenant.entry(tenant.name.to_string()).or_default() +=
+                        totals.bytes + totals.messages * MESSAGE_BYTES;
+                }
+                after = user;
+            }
+            if is_last {
+                return Ok(v1::RetainedBytesAnswer { by_tenant });
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct RetainedShares {
+    bytes_max: u64,
+    question: RetainedBytes,
+    usage: Mutex<ShareUsage>,
+    /// The last answer of each shard. Locked while the shards count.
+    answers: tokio::sync::Mutex<BTreeMap<ShardIndex, v1::RetainedBytesAnswer>>,
+}
+
+/// Bytes by tenant.
+#[derive(Debug, Default)]
+struct ShareUsage {
+    used: HashMap<Arc<str>, u64>,
+    /// The part of `used` that has come since the newest count began.
+    added: HashMap<Arc<str>, u64>,
+    counted: Option<Instant>,
+}
+
+impl RetainedShares {
+    /// Gives each tenant `bytes_max`, and lets other nodes ask for the counts of this one.
+    #[must_use]
+    pub fn new(bytes_max: u64, accounts: &Arc<ClusterAccounts>, shards: &Shards) -> Self {
+        let question = RetainedBytes(Arc::clone(accounts));
+        shards.questions.register(question.clone());
+        RetainedShares {
+            bytes_max,
+            question,
+            usage: Mutex::default(),
+            answers: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The tenant for which a message counts.
+    pub(super) fn tenant_of(&self, message: &RoutedMessage) -> Option<Arc<Tenant>> {
+        let is_kept = message.retain && !message.payload.is_empty();
+        let user = message.owner.user.as_ref().filter(|_| is_kept)?;
+        self.question.0.tenant_of_publisher(user)
+    }
+
+    /// Takes room for a message if the tenant has it. `there` has the user and the size of the
+    /// message that it replaces.
+    pub(super) fn take(
+        &self,
+        tenant: &Tenant,
+        message: &RoutedMessage,
+        there: Option<(String, u64)>,
+    ) -> bool {
+        let is_own = |user: &str| {
+            self.question
+                .0
+                .tenant_of_publisher(user)
+                .is_some_and(|its| its.name == tenant.name)
+        };
+        let bytes = meridian_shard::message_bytes(&message.to_message());
+        let bytes = match there {
+            Some((user, replaced)) if is_own(&user) => bytes.saturating_sub(replaced),
+            _ => bytes + MESSAGE_BYTES,
+        };
+        let mut usage = self.usage.lock();
+        let used = usage.used.entry(Arc::clone(&tenant.name)).or_default();
+        let has_room = bytes == 0 || *used + bytes <= self.bytes_max;
+        if has_room {
+            *used += bytes;
+            *usage.added.entry(Arc::clone(&tenant.name)).or_default() += bytes;
+        }
+        has_room
+    }
+
+    fn is_newer_than(&self, age: Duration) -> bool {
+        self.usage
+            .lock()
+            .counted
+            .is_some_and(|counted| runtime::since(counted) < age)
+    }
+
+    /// Whether a message can be decided without another count.
+    pub(super) fn is_current(&self) -> bool {
+        self.is_newer_than(COUNT_INTERVAL)
+            || self.answers.try_lock().is_err() && self.is_newer_than(COUNT_AGE_MAX)
+    }
+
+    /// Counts again if that is due. A shard that does not answer keeps its last count.
+    pub(super) async fn update(&self, shards: &Shards) {
+        if self.is_current() {
+            return;
+        }
+        let mut answers = self.answers.lock().await;
+        if self.is_newer_than(COUNT_INTERVAL) {
+            return;
+        }
+        self.usage.lock().added.clear();
+        let mut asked = Vec::new();
+        for shard in shards.iter() {
+            let answer = shards.ask(shard, &self.question, (), Respondent::Replica);
+            asked.push(async move { Some((shard.index, answer.await.ok()?)) });
+        }
+        let new = join_all(asked).await;
+        answers.extend(new.into_iter().flatten());
+        answers.retain(|shard, _| !shards.get(*shard).is_removed());
+        let mut usage = self.usage.lock();
+        (usage.used, usage.counted) = (usage.added.clone(), Some(runtime::now()));
+        for (tenant, bytes) in answers.values().flat_map(|answer| &answer.by_tenant) {
+            *usage.used.entry(tenant.as_str().into()).or_default() += bytes;
+        }
+    }
+}
