@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The shards of regions that a node stores. `all`: each one. `share`: those in which it votes.
-/// `sessions`: none. Each node stores the default shards, which have the sessions.
+/// `sessions`: none. Each node stores the default shards.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Copies {
@@ -99,8 +99,7 @@ pub fn light_nodes(meta: &MetaState) -> BTreeSet<NodeId> {
     }
 }
 
-/// Whether light nodes store this group, too: it is a default shard, or the meta group. With
-/// `sharding.client_region`, other shards have sessions as well, so no node can be light.
+/// Whether light nodes store this group, too: it is a default shard, or the meta group.
 #[must_use]
 pub fn is_session_shard(group: &str) -> bool {
     let number = group.strip_prefix("default-");

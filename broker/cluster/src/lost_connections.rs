@@ -69,9 +69,10 @@ pub(super) async fn close_own(groups: &LocalGroups, boot: u64, closed: &mut BTre
         }
         let node = groups.id;
         let present = NodeRun { node, boot };
-        // Such a shard has no sessions.
         if !shard.has_replica() {
-            if shard.remote.current_report().is_some() && leave_remote(groups, shard, present).await
+            if shard.remote.current_report().is_some()
+                && leave_remote(groups, shard, present).await
+                && close_remote(groups, shard, present).await
             {
                 closed.insert(index);
             }
@@ -88,6 +89,14 @@ pub(super) async fn close_own(groups: &LocalGroups, boot: u64, closed: &mut BTre
     }
 }
 
+/// Closes the sessions of the earlier runs of this node, in a shard of which it has no replica.
+/// Returns whether the shard has none.
+async fn close_remote(groups: &LocalGroups, shard: &Shard, present: NodeRun) -> bool {
+    !groups.shards.may_have_sessions(shard)
+        || groups.shards.catch_up_sessions(shard, ANSWER_TIMEOUT).await
+            && close(groups, shard.index, |run| is_before(run, present)).await == 0
+}
+
 /// Closes sessions that their home shard opened too late, after their clients were refused because
 /// it did not answer. No client is connected, and no other node would report that.
 pub(super) async fn close_unanswered(groups: &LocalGroups, boot: u64, registry: &Registry) {
@@ -96,8 +105,11 @@ pub(super) async fn close_unanswered(groups: &LocalGroups, boot: u64, registry: 
         let shard = groups.shards.get(home);
         if let btree_map::Entry::Vacant(unknown) = answers.entry(home) {
             // Commands that were on their way then are applied by now, or never will be.
-            let drained = runtime::timeout(ANSWER_TIMEOUT, shard.drained()).await;
-            unknown.insert(matches!(drained, Ok(Ok(()))));
+            let drained = async {
+                shard.drained().await.is_ok()
+                    && (shard.has_replica() || shard.show_own_commands().await)
+            };
+            unknown.insert(runtime::timeout(ANSWER_TIMEOUT, drained).await == Ok(true));
         }
         if !answers[&home] {
             registry.unanswered(home, &client_id);
@@ -242,7 +254,7 @@ fn run_of(record: &log::Session) -> NodeRun {
 async fn close(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
     let shard = groups.shards.get(index);
     let sessions: Vec<log::Session> = {
-        let Some(state) = shard.replica() else {
+        let Some(state) = shard.home_state() else {
             return 0;
         };
         if !state.connected_runs().any(&dead) {

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_core::delivery::{end_subscribers, may_have_sessions};
+use meridian_core::delivery::end_subscribers;
 use meridian_core::router::MoveStage;
 use meridian_core::shards::{CommandRefusal, Shard, Shards, Unanswered};
 use meridian_proto::NodeId;
@@ -420,8 +420,8 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     }
     let shards = &local.groups.shards;
     let lacks_events = |home: &&Shard| {
-        may_have_sessions(shards, home)
-            && (home.replica()).map_or(Offset(0), |state| state.handed(&region.name)) < end
+        shards.may_have_sessions(home)
+            && (home.home_state()).map_or(Offset(0), |state| state.handed(&region.name)) < end
     };
     if let Some(home) = shards.iter().find(lacks_events) {
         return Err(format!(
@@ -460,7 +460,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
 
 /// An error names a session whose queue refers to events of the shard `name`.
 fn check_no_session_reads(shards: &Shards, name: &str) -> Result<(), String> {
-    for state in shards.iter().filter_map(Shard::replica) {
+    for state in shards.iter().filter_map(Shard::home_state) {
         if let Some(session) = state
             .log_readers()
             .find(|it| it.oldest_offset(name).is_some())

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use meridian_core::agreed::LogVersion;
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_settings::Mistake;
@@ -23,11 +24,11 @@ pub enum RoleRefusal {
     #[error("there is no node {0}")]
     UnknownNode(NodeId),
     #[error(
-        "with {0}, the shards of the regions have sessions, so each node must store all shards"
+        "with sharding.client_region alone, each node must store all shards: set sharding.sessions_by_region, too"
     )]
-    RegionsHaveSessions(&'static str),
+    RegionsHaveSessions,
     #[error(
-        "the shard {0} has sessions from a former sharding.client_region or sharding.sessions_by_region, so each node must store all shards: end these sessions first, and wait a minute"
+        "the shard {0} has sessions, which a light node of release 0.3 cannot serve: upgrade all nodes first"
     )]
     ShardHasSessions(String),
     #[error(
@@ -40,12 +41,11 @@ pub enum RoleRefusal {
 
 /// Checks that the cluster can have light nodes.
 pub(super) fn check_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
-    if let Some(key) = node.regions.sharding.session_key() {
-        return Err(RoleRefusal::RegionsHaveSessions(key));
+    if node.regions.sharding.needs_full_nodes() {
+        return Err(RoleRefusal::RegionsHaveSessions);
     }
-    let pointed = |shard: &Shard| Some(shard.replica()?.home_pointers("").next()?.home.clone());
-    if let Some(home) = node.groups.shards.iter().find_map(pointed) {
-        return Err(RoleRefusal::ShardHasSessions(home));
+    if node.tracking.log_format.is_ready(LogVersion::V7) {
+        return Ok(());
     }
     let has_sessions = |shard: &&Shard| {
         !is_session_shard(&shard.name)
@@ -63,11 +63,11 @@ pub(super) fn check_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
 /// The configuration does not fit the roles of the nodes.
 pub fn check_role(node: &Member) -> Result<(), Mistake> {
     let light = light_nodes(&node.meta.lock()).pop_first();
-    if let Some((light, key)) = light.zip(node.regions.sharding.session_key()) {
+    if let Some(light) = light.filter(|_| node.regions.sharding.needs_full_nodes()) {
         let detail = format!(
-            "needs all shards on each node, and node {light} does not store them: remove the key until `meridian cluster copies NODE all` has run for each light node"
+            "needs all shards on each node, and node {light} does not store them: set sharding.sessions_by_region, too, or remove the key"
         );
-        return Err(Mistake::new(key, detail));
+        return Err(Mistake::new("sharding.client_region", detail));
     }
     Ok(())
 }

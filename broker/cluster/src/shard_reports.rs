@@ -101,6 +101,8 @@ fn without_progress(report: v1::ShardReport, _: &ShardState) -> v1::ShardReport 
         first_offset: 0,
         next_offset: 0,
         choices_below: 0,
+        next_epoch: 0,
+        subscriptions_revision: 0,
         sink_cursors: BTreeMap::new(),
         history: (outline.history).map(|history| log::HistoryMeta {
             import_next: 0,

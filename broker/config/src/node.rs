@@ -89,8 +89,9 @@ pub(super) fn check_copies(reader: &mut SettingsReader, node: &NodeConfig, shard
         return;
     } else if !reader.is_given("cluster.bind") {
         "must be all without cluster.bind: no other node could store the other shards".to_owned()
-    } else if let Some(key) = sharding.session_key() {
-        format!("must be all with {key}, which puts sessions into the shards of regions")
+    } else if sharding.needs_full_nodes() {
+        "must be all with sharding.client_region, unless sharding.sessions_by_region is set"
+            .to_owned()
     } else {
         return;
     };

@@ -152,9 +152,8 @@ impl Broker {
         if let Some(owner) = known.as_ref().and_then(|session| session.owner.get()) {
             return Some(owner.to_string());
         }
-        let state = self.shards.get(self.shards.home_of(client_id)).state.lock();
-        let session = state.session(client_id);
-        session.map(|session| session.record.owner.clone())
+        let home = self.shards.get(self.shards.home_of(client_id));
+        home.session_heading(client_id).map(|session| session.owner)
     }
 
     /// See [`tenants::try_admit_device`].
@@ -213,9 +212,9 @@ impl Broker {
         if owner.is_some_and(|owner| is_other(owner)) {
             return true;
         }
-        let state = self.shards.get(self.shards.home_of(client_id)).state.lock();
-        let session = state.session(client_id);
-        session.is_some_and(|session| is_other(&session.record.owner))
+        let home = self.shards.get(self.shards.home_of(client_id));
+        home.session_heading(client_id)
+            .is_some_and(|session| is_other(&session.owner))
     }
 
     /// Says why the client may not have `wanted`, with the access rule that decides.

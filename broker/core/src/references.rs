@@ -77,7 +77,7 @@ impl References {
     /// the client without messages between nodes.
     #[must_use]
     pub fn better_server(&self, home: ShardIndex, listener: ListenerKind) -> Option<Text> {
-        let leader = self.shards.get(home).group.status().leader?;
+        let leader = self.shards.get(home).leader.node()?;
         let others = self.other_servers(listener);
         let (_, address) = others.iter().find(|(id, _)| *id == leader)?;
         text(address)
@@ -90,7 +90,7 @@ impl References {
         home: Option<ShardIndex>,
         listener: ListenerKind,
     ) -> Option<Text> {
-        let leader = home.and_then(|home| self.shards.get(home).group.status().leader);
+        let leader = home.and_then(|home| self.shards.get(home).leader.node());
         let mut others = self.other_servers(listener);
         others.sort_by_key(|(id, _)| (Some(*id) != leader, *id));
         let addresses: Vec<&str> = others.iter().map(|(_, address)| address.as_str()).collect();

@@ -250,6 +250,7 @@ impl Replicas {
             shard: index,
             tail: Arc::clone(&core.tail),
             relayed: Arc::clone(&core.relayed),
+            excerpt: Arc::clone(&core.excerpt),
             dispatch: Arc::clone(&self.dispatch),
             registry: Arc::clone(&self.registry),
             routes: SessionRoutes {

@@ -66,11 +66,34 @@ impl Forgotten {
         self.keys.contains(&*device).then(|| device.into_owned())
     }
 
-    /// Searches the queues of the sessions after client id `after`. Each node has all shards that
-    /// have sessions.
-    pub fn search_queues(&self, shard: &Shard, after: &str) -> Option<QueueSearch> {
-        let state = shard.replica()?;
-        state.search_queues(after, QUEUED_MAX, |message| self.device_of(message))
+    /// Searches the queues of the next sessions after client id `after`, if there are any.
+    pub async fn search_queues(
+        &self,
+        node: &Node,
+        shard: &Shard,
+        after: &str,
+    ) -> Result<Option<QueueSearch>, QueryFailure> {
+        if let Some(state) = shard.replica() {
+            return Ok(state.search_queues(after, QUEUED_MAX, |message| self.device_of(message)));
+        }
+        if !node.shards.may_have_sessions(shard) {
+            return Ok(None);
+        }
+        let (mut ends, mut devices) = (Vec::new(), BTreeSet::new());
+        for keys in self.sorted.chunks(KEYS_MAX) {
+            let query = v1::ForgottenQueuesQuery {
+                devices: self.in_query(keys),
+                after: after.to_owned(),
+            };
+            let found = ask(node, shard, &query).await?;
+            ends.extend(found.upto);
+            devices.extend(found.keys);
+        }
+        // The queues may change between the questions.
+        Ok(ends
+            .into_iter()
+            .min()
+            .map(|upto| QueueSearch { upto, devices }))
     }
 
     /// Clears the retained messages of feeds that are about the devices.
@@ -292,6 +315,27 @@ impl ShardQuery for v1::ForgottenEventsQuery {
         let index = shard.index;
         let search = move || forgotten.search_events((&broker.tracking, shards.get(index)), found);
         Ok(runtime::blocking(search).await?)
+    }
+}
+
+impl ShardQuery for v1::ForgottenQueuesQuery {
+    const NAME: &'static str = "api_forgotten_queues";
+    type Answer = v1::ForgottenQueues;
+
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::ForgottenQueues, AnswerError> {
+        let devices = self
+            .devices
+            .clone()
+            .ok_or(AnswerError::Missing("devices"))?;
+        let forgotten = Forgotten::new(node, devices.keys.into_iter().collect(), devices.inputs);
+        let state = shard.replica().ok_or(AnswerError::NoReplica)?;
+        let found = state.search_queues(&self.after, QUEUED_MAX, |it| forgotten.device_of(it));
+        Ok(
+            found.map_or_else(Default::default, |found| v1::ForgottenQueues {
+                upto: Some(found.upto),
+                keys: found.devices.into_iter().collect(),
+            }),
+        )
     }
 }
 

@@ -47,6 +47,7 @@ pub fn answer_other_nodes(node: &Arc<Node>) {
     register::<v1::DeviceListQuery>(node);
     register::<v1::DevicesByKeyQuery>(node);
     register::<v1::ForgottenEventsQuery>(node);
+    register::<v1::ForgottenQueuesQuery>(node);
     register::<v1::ForgottenFeedsQuery>(node);
     register::<v1::ForgottenRowsQuery>(node);
     register::<v1::ForgottenStatesQuery>(node);

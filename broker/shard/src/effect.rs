@@ -94,6 +94,20 @@ pub enum Effect {
         /// Epoch of the session.
         epoch: SessionEpoch,
     },
+    /// A session has left the excerpt of this node. It may go on in its shard.
+    SessionLeft {
+        /// Client id of the session.
+        client_id: String,
+        /// Epoch of the session.
+        epoch: SessionEpoch,
+    },
+    /// The excerpt of this node shows a later state.
+    SessionsShown {
+        /// Any session may have changed, without an effect of its own.
+        are_replaced: bool,
+    },
+    /// There may be news for the excerpts of other nodes.
+    ExcerptsDue,
     /// A fix was classified.
     Judged {
         /// The device's key.

@@ -80,8 +80,9 @@ pub use restored::{
 };
 pub use restored_moves::{complete_moves, drop_moved};
 pub use session::{
-    EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession, packet_id_of,
+    AbsentSessions, EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession,
+    packet_id_of,
 };
-pub use shard::{ShardState, for_each_stored_device};
+pub use shard::{ExcerptNews, ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, RowKeys, Rows, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};

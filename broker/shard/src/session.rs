@@ -4,6 +4,7 @@
 //! their state has to survive.
 
 mod check;
+mod excerpt;
 mod losses;
 mod orphans;
 mod parking;
@@ -13,11 +14,13 @@ mod ref_block;
 mod ref_queue;
 mod refs;
 mod replays;
+mod rows;
 mod subscriptions;
 mod wills;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
+pub use excerpt::AbsentSessions;
 use meridian_proto::NodeId;
 use orphans::Orphans;
 use prost::Message as _;
@@ -28,6 +31,7 @@ pub use queue_view::QueueItem;
 pub use ref_block::{EventRef, RefBlock};
 pub use ref_queue::RefQueue;
 use ref_queue::RefRows;
+pub(crate) use rows::{SessionRow, classify};
 use subscriptions::OwnRecords;
 
 use crate::effect::{Effect, OpenedSession, Reply};
@@ -84,6 +88,7 @@ pub(crate) struct StoredSessions {
     /// See [`StoredSessions::log_readers`].
     log_readers: BTreeSet<String>,
     orphans: Orphans,
+    pub(crate) absent: AbsentSessions,
 }
 
 impl StoredSessions {

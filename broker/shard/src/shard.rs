@@ -5,6 +5,8 @@
 
 mod check;
 mod crossing;
+mod excerpt;
+mod excerpt_streams;
 mod fence_change;
 mod fixes;
 mod forget;
@@ -24,6 +26,7 @@ mod view;
 
 use std::collections::BTreeMap;
 
+pub use excerpt_streams::ExcerptNews;
 use meridian_geo_engine::GeoEngine;
 use prost::Message as _;
 use settings::default_settings;
@@ -79,6 +82,7 @@ pub struct ShardState {
     engine: GeoEngine,
     sessions: StoredSessions,
     pointers: homes::HomePointers,
+    excerpt_streams: excerpt_streams::ExcerptStreams,
     retained: RetainedMessages,
     exactly_once_ids: ExactlyOnceIds,
     connections: Connections,
@@ -149,6 +153,7 @@ impl ShardState {
             engine,
             sessions: StoredSessions::restore(store, meta.subscriptions_revision),
             pointers: homes::HomePointers::restore(store, meta.revoked_pointer_epoch),
+            excerpt_streams: BTreeMap::new(),
             retained,
             exactly_once_ids: ExactlyOnceIds::restore(store),
             connections: Connections::restore(store),
@@ -221,6 +226,13 @@ impl ShardState {
         }
         let connection = command.connection;
         let reply = match command.body {
+            // Messages and fixes write no rows of sessions.
+            Some(body)
+                if !self.excerpt_streams.is_empty()
+                    && !matches!(body, Body::Fixes(_) | Body::Publish(_)) =>
+            {
+                self.carry_out_for_streams(body, writes, effects)
+            }
             Some(body) => self.carry_out(body, writes, effects),
             // A command of a newer version. `raft` stops a node that does not know it.
             None => Reply::Done,

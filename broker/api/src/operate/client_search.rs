@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_cluster::{SlowClientsCall, session_has_text};
+use meridian_core::shards::{Shard, Unanswered};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
 
@@ -24,15 +25,15 @@ pub(super) struct ClientQuery<'a> {
 
 impl ClientQuery<'_> {
     /// The ids of the page, in order, and the first one of the next page.
-    pub(super) async fn ids(&self, node: &Node) -> Vec<String> {
+    pub(super) async fn ids(&self, node: &Node) -> Result<Vec<String>, Unanswered> {
         let count = self.limit + 1;
         let ids = match (self.is_slow, self.is_lagging) {
             (false, false) => self.first(node, count),
-            (false, true) => self.lagging(node),
+            (false, true) => self.lagging(node).await?,
             (true, false) => self.slow(node, count).await,
-            (true, true) => &self.slow(node, LIMIT_MAX + 1).await & &self.lagging(node),
+            (true, true) => &self.slow(node, LIMIT_MAX + 1).await & &self.lagging(node).await?,
         };
-        ids.into_iter().take(count).collect()
+        Ok(ids.into_iter().take(count).collect())
     }
 
     fn finds(&self, id: &str, owner: &str) -> bool {
@@ -54,13 +55,12 @@ impl ClientQuery<'_> {
         let ids = sessions.iter().map(|session| session.client_id.to_string());
         let mut ids: BTreeSet<String> = ids.collect();
         // This node has no handles for the clients of other nodes whose sessions end with their
-        // connections.
+        // connections, or are outside its excerpts.
         if !node.cluster.is_alone() {
-            for shard in node.shards.iter() {
-                #[expect(clippy::disallowed_methods, reason = "it reads only sessions")]
-                let Some(state) = shard.replica() else {
-                    continue;
-                };
+            for state in node.shards.iter().filter_map(Shard::home_state) {
+                let absent = state.absent_sessions().iter();
+                let absent = absent.filter(|(id, one)| self.finds(id, &one.owner));
+                ids.extend(absent.take(count).map(|(id, _)| id.to_owned()));
                 let stored = state.sessions().map(|session| &session.record);
                 let stored = stored.filter(|one| self.finds(&one.client_id, &one.owner));
                 ids.extend(stored.take(count).map(|one| one.client_id.clone()));
@@ -69,15 +69,12 @@ impl ClientQuery<'_> {
         ids
     }
 
-    fn lagging(&self, node: &Node) -> BTreeSet<String> {
-        let mut ids = BTreeSet::new();
-        consumer_lag::for_each(node, |session, lag| {
-            let (id, owner) = (&session.record.client_id, &session.record.owner);
-            if lag.is_lagging() && self.finds(id, owner) {
-                ids.insert(id.clone());
-            }
-        });
-        ids
+    async fn lagging(&self, node: &Node) -> Result<BTreeSet<String>, Unanswered> {
+        let now_ms = node.broker.dispatch.clocks.message_ms();
+        let upto_ms = now_ms.saturating_sub_unsigned(1000 * consumer_lag::LAGGING_MIN_S);
+        let mut owners = node.shards.lagging_sessions(upto_ms).await?;
+        owners.retain(|id, owner| self.finds(id, owner));
+        Ok(owners.into_keys().collect())
     }
 
     /// The first `count` slow readers of this node, and with details of each node that answers.

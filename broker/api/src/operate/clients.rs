@@ -2,7 +2,7 @@
 //!
 //! `home shards, registry ─► **clients** ◄─ connections, from all nodes`.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use axum::Json;
 use axum::extract::State;
@@ -11,12 +11,12 @@ use meridian_base::client_trace::PastConnectionReport;
 use meridian_base::runtime;
 use meridian_cluster::{BacklogReport, ClientsCall, NodeClients};
 use meridian_core::session::{BacklogSnapshot, SessionHandle};
+use meridian_core::shards::{Shard, Unanswered};
 use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_shard::StoredSession;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -53,7 +53,7 @@ pub struct ClientAnswer {
     pub subscriptions: Vec<String>,
     #[serde(flatten)]
     pub backlog: BacklogReport,
-    /// Messages in the queue of the session, which all nodes have.
+    /// Messages in the queue of the session.
     pub queued_messages: u64,
     /// Bytes of the queue. An event that is still in the log takes only a few.
     pub queued_bytes: u64,
@@ -167,17 +167,29 @@ pub(crate) async fn list(
         is_lagging: parameters.boolean("lagging")?.unwrap_or(false),
         has_details: parameters.boolean("details")?.unwrap_or(false),
     };
-    Ok(Json(
-        page_of_clients(&api.node, caller.scope(), &query).await,
-    ))
+    let page = page_of_clients(&api.node, caller.scope(), &query).await;
+    page.map(Json)
+        .map_err(|error| unreadable(caller.scope(), &error))
+}
+
+fn unreadable(scope: &Scope, error: &Unanswered) -> HttpProblem {
+    HttpProblem::unavailable(match scope.tenant() {
+        // A shard may have the name of a region of another tenant.
+        Some(_) => "some sessions cannot be read now: try again".to_owned(),
+        None => format!("some sessions cannot be read, because {error}"),
+    })
 }
 
 /// One page of the clients that `scope` covers.
-async fn page_of_clients(node: &Node, scope: &Scope, query: &ClientQuery<'_>) -> ClientPage {
-    let mut ids = query.ids(node).await;
+async fn page_of_clients(
+    node: &Node,
+    scope: &Scope,
+    query: &ClientQuery<'_>,
+) -> Result<ClientPage, Unanswered> {
+    let mut ids = query.ids(node).await?;
     let has_more = ids.len() > query.limit;
     ids.truncate(query.limit);
-    let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(node, id)).collect();
+    let mut data = sessions(node, &ids).await?;
     if query.has_details {
         let known = ask_nodes(node, scope, ids.clone(), Vec::new()).await;
         add_connections(&mut data, &known);
@@ -189,7 +201,7 @@ async fn page_of_clients(node: &Node, scope: &Scope, query: &ClientQuery<'_>) ->
         }
     }
     let cursor = ids.last().filter(|_| has_more);
-    Paged::new(data, cursor.cloned())
+    Ok(Paged::new(data, cursor.cloned()))
 }
 
 /// One client: its session, its connection, its limits, and why earlier connections were refused or
@@ -224,7 +236,8 @@ async fn details(api: &Api, scope: &Scope, id: String) -> Result<ClientDetails, 
     let refused = in_order(&known, |node| &node.refused);
     let mut ended = in_order(&known, |node| &node.ended);
     ended.drain(..ended.len().saturating_sub(ENDED_SHOWN));
-    let stored = session(node, &id);
+    let stored = sessions(node, std::slice::from_ref(&id)).await;
+    let stored = stored.map_err(|error| unreadable(scope, &error))?.pop();
     let is_connected = known.iter().any(|node| node.connections.contains_key(&id));
     if stored.is_none() && !is_connected && refused.is_empty() && ended.is_empty() {
         let next_step = match seen.tenant {
@@ -267,6 +280,8 @@ struct HomeSession {
     /// The node that the client is connected to.
     node: Option<NodeId>,
     owner: String,
+    /// The name of the shard, if the session is persistent.
+    queue_home: Option<String>,
     queued_messages: u64,
     queued_bytes: u64,
     lag: ConsumerLag,
@@ -275,33 +290,42 @@ struct HomeSession {
 }
 
 impl HomeSession {
-    fn of(session: &StoredSession, now_ms: i64) -> Self {
-        let record = &session.record;
-        let filters = session.subscriptions();
+    fn of(home: &Shard, session: v1::SessionSummary, now_ms: i64) -> Self {
+        let heading = session.heading.unwrap_or_default();
         HomeSession {
-            node: record.connected.then_some(NodeId(record.node)),
-            owner: record.owner.clone(),
-            queued_messages: session.queue_len(),
-            queued_bytes: session.queue_size(),
-            lag: ConsumerLag::of(session, now_ms),
-            lost_events: record.lost_count,
-            subscriptions: filters.map(|known| known.filter.clone()).collect(),
+            node: heading.node.map(NodeId),
+            owner: heading.owner,
+            queue_home: heading.is_persistent.then(|| home.name.clone()),
+            queued_messages: session.queued_messages,
+            queued_bytes: session.queued_bytes,
+            lag: ConsumerLag::of(session.queued_messages, session.oldest_queued_ms, now_ms),
+            lost_events: session.lost_count,
+            subscriptions: session.filters,
         }
     }
 }
 
-/// A session as this node knows it; `None` if it has ended.
-fn session(node: &Node, id: &str) -> Option<ClientAnswer> {
-    let handle = node.broker.registry.get(id);
-    let home = handle.as_ref().and_then(|handle| handle.home);
-    let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
-    let now_ms = node.broker.dispatch.clocks.message_ms();
-    let stored = node
-        .shards
-        .get(home)
-        .with_session(id, |one| HomeSession::of(one, now_ms));
-    let is_known = handle.is_some() || stored.is_some();
-    is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
+/// The sessions of these clients, without those that have ended.
+async fn sessions(node: &Node, ids: &[String]) -> Result<Vec<ClientAnswer>, Unanswered> {
+    let (registry, mut by_home) = (&node.broker.registry, BTreeMap::<_, Vec<String>>::new());
+    for id in ids {
+        let home = registry.get(id).and_then(|handle| handle.home);
+        let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
+        by_home.entry(home).or_default().push(id.clone());
+    }
+    let (now_ms, mut stored) = (node.broker.dispatch.clocks.message_ms(), HashMap::new());
+    for (home, ids) in by_home {
+        let home = node.shards.get(home);
+        for one in node.shards.session_summaries(home, &ids, None).await? {
+            stored.insert(one.client_id.clone(), HomeSession::of(home, one, now_ms));
+        }
+    }
+    let found = ids.iter().filter_map(|id| {
+        let (handle, stored) = (registry.get(id), stored.remove(id));
+        let is_known = handle.is_some() || stored.is_some();
+        is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
+    });
+    Ok(found.collect())
 }
 
 fn describe(
@@ -324,14 +348,13 @@ fn describe(
     };
     let owner = handle.and_then(|handle| handle.owner.get());
     let user = owner.map_or(stored.owner.as_str(), |owner| owner);
-    let queue_home = handle.and_then(SessionHandle::queue_home);
     let behind = handle.map_or_else(BacklogSnapshot::default, SessionHandle::backlog_snapshot);
     ClientAnswer {
         client_id: id.to_owned(),
         connected: at.is_some(),
         node: at,
-        persistent: queue_home.is_some(),
-        home: queue_home.map(|home| node.shards.get(home.shard).name.clone()),
+        persistent: stored.queue_home.is_some(),
+        home: stored.queue_home,
         user: (!user.is_empty()).then(|| user.to_owned()),
         subscriptions,
         backlog: behind.into(),

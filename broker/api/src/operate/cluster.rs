@@ -118,7 +118,7 @@ fn roles() -> ObjectBuilder {
     one_of(&["all", "share", "sessions"])
 }
 
-/// Let a node store all shards, its share of them, or only those with sessions.
+/// Let a node store all shards, its share of them, or only the default ones.
 #[utoipa::path(
     post, path = "/api/v1/nodes/{id}/copies/{copies}", operation_id = "changeCopies",
     params(NodeRole),

@@ -1,16 +1,15 @@
 //! Measures how far the persistent sessions are behind the event log.
 //!
-//! `home shards ─► **consumer lag** ─► clients, metrics`. Each node has all sessions, so all nodes
-//! report the same consumers.
+//! `home shards ─► **consumer lag** ─► clients, metrics`. The metrics of a light node cover the
+//! sessions of its replicas and excerpts.
 
 use std::cmp::Reverse;
 
 use meridian_base::telemetry;
 use meridian_node::node::Node;
-use meridian_shard::StoredSession;
 
 /// Lag from which a consumer is listed. Less is normal during a failover or a reconnect.
-const LAGGING_MIN_S: u64 = 5;
+pub(super) const LAGGING_MIN_S: u64 = 5;
 /// Consumers with series of their own in one scrape.
 const LABELLED_MAX: usize = 20;
 
@@ -23,31 +22,16 @@ pub(super) struct ConsumerLag {
 
 impl ConsumerLag {
     /// `now_ms` is by the clock of the log.
-    pub(super) fn of(session: &StoredSession, now_ms: i64) -> Self {
-        let oldest_ms = session.oldest_queued_ms().unwrap_or(now_ms);
+    pub(super) fn of(events: u64, oldest_ms: Option<i64>, now_ms: i64) -> Self {
+        let oldest_ms = oldest_ms.unwrap_or(now_ms);
         ConsumerLag {
             seconds: u64::try_from(now_ms.saturating_sub(oldest_ms) / 1000).unwrap_or(0),
-            events: session.queue_len(),
+            events,
         }
     }
 
-    pub(super) fn is_lagging(self) -> bool {
+    fn is_lagging(self) -> bool {
         self.seconds >= LAGGING_MIN_S
-    }
-}
-
-/// Visits each session that waits for events of the log, while its shard is locked. That leaves out
-/// the many devices that only have commands in their queues.
-pub(super) fn for_each(node: &Node, mut visit: impl FnMut(&StoredSession, ConsumerLag)) {
-    let now_ms = node.broker.dispatch.clocks.message_ms();
-    for shard in node.shards.iter() {
-        #[expect(clippy::disallowed_methods, reason = "it reads only sessions")]
-        let Some(state) = shard.replica() else {
-            continue;
-        };
-        for session in state.log_readers() {
-            visit(session, ConsumerLag::of(session, now_ms));
-        }
     }
 }
 
@@ -55,9 +39,14 @@ pub(super) fn for_each(node: &Node, mut visit: impl FnMut(&StoredSession, Consum
 /// the series of a consumer that has caught up.
 pub(super) fn render(node: &Node) -> String {
     let mut summary = LagSummary::default();
-    for_each(node, |session, lag| {
-        summary.add(&session.record.client_id, lag)
-    });
+    let now_ms = node.broker.dispatch.clocks.message_ms();
+    for state in node.shards.iter().filter_map(|shard| shard.home_state()) {
+        // That leaves out the many devices that only have commands in their queues.
+        for session in state.log_readers() {
+            let lag = ConsumerLag::of(session.queue_len(), session.oldest_queued_ms(), now_ms);
+            summary.add(&session.record.client_id, lag);
+        }
+    }
     telemetry::render_alone(|| summary.measure())
 }
 

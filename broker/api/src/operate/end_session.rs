@@ -34,15 +34,23 @@ pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Co
             pointer_epoch,
         } = node.shards.place_of_session(client_id);
         let shard = node.shards.get(home);
-        let record = shard.with_session(client_id, |session| session.record.clone());
-        let Some(record) = record else {
+        // An excerpt gets the headings of new sessions late.
+        if !shard.has_replica()
+            && !node
+                .shards
+                .catch_up_sessions(shard, super::ANSWER_TIMEOUT)
+                .await
+        {
+            return Err(CommandRefusal::Unavailable);
+        }
+        let Some(session) = shard.session_heading(client_id) else {
             return Ok(was_connected);
         };
         let open = log::OpenSession {
             client_id: client_id.to_owned(),
             pointer_epoch,
             clean_start: true,
-            owner: record.owner,
+            owner: session.owner,
             node: node.id.0,
             boot: node.broker.boot,
             heard: MayTakeOver::Any.to_log(),

@@ -202,7 +202,9 @@ pub(crate) async fn kick(
         let home = api.node.shards.home_of(&id);
         // The client may be connected to another node; its home shard knows that.
         let shard = api.node.shards.get(home);
-        ended = shard.with_session(&id, |session| session.record.connected) == Some(true);
+        ended = shard
+            .session_heading(&id)
+            .is_some_and(|session| session.node.is_some());
         if ended {
             api.node.broker.dispatch.peers.kick(&id);
         }

@@ -34,8 +34,9 @@ impl ShardSizes {
             events_next: outline.next_offset,
             devices: usize::try_from(report.devices).unwrap_or(usize::MAX),
             retained: usize::try_from(report.retained).unwrap_or(usize::MAX),
-            // Each node has a replica of the shards with sessions.
-            sessions: 0,
+            sessions: (shard.home_state()).map_or(0, |state| {
+                state.session_count() + state.absent_sessions().iter().len()
+            }),
             fences_revision: outline.fences_revision,
         }
     }

@@ -108,7 +108,7 @@ impl LoadReading {
             ..LeaderLoad::default()
         };
         let is_everywhere =
-            is_session_shard(&shard.name) || node.regions.sharding.session_key().is_some();
+            is_session_shard(&shard.name) || node.regions.sharding.needs_full_nodes();
         let meta = node.meta.lock();
         let by_operator = meta.placement(&shard.name);
         self.layout.shards.push(LayoutShard {

@@ -9,6 +9,7 @@ use meridian_auth::Tenant;
 
 use super::Broker;
 use crate::agreed::LogVersion;
+use crate::delivery::has_light_nodes;
 use crate::shards::{CommandRefusal, SessionPlace};
 
 impl Broker {
@@ -32,6 +33,9 @@ impl Broker {
             .map()
             .client_region(client_id)
             .or(brought.as_deref());
+        // Light nodes of release 0.3 look for sessions only in the default shards.
+        let region = region
+            .filter(|_| by_region || !is_wanted || !has_light_nodes(&self.tracking.meta.lock()));
         let wanted = self.shards.map().of_client_in(region, client_id);
         self.shards.prepare_home(client_id, wanted, by_region).await
     }

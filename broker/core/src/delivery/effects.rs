@@ -23,7 +23,7 @@ use super::routes::SessionRoutes;
 use crate::geo::{self, FixOutcome, Spot};
 use crate::router::{MoveStage, ShardIndex};
 use crate::session::{MessageSource, Registry, Route};
-use crate::shards::{EffectSink, EventTail, Leading, RelayedFixes};
+use crate::shards::{EffectSink, EventTail, ExcerptProgress, Leading, RelayedFixes};
 use crate::spans;
 
 /// Acts on the effects of one shard.
@@ -31,6 +31,7 @@ pub struct ShardEffects {
     pub(crate) shard: ShardIndex,
     pub(crate) tail: Arc<EventTail>,
     pub(crate) relayed: Arc<RelayedFixes>,
+    pub(crate) excerpt: Arc<ExcerptProgress>,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) routes: SessionRoutes,
@@ -52,7 +53,12 @@ impl EffectSink for ShardEffects {
         for effect in &effects {
             self.act(effect);
         }
-        let may_subscribe = |effect: &Effect| matches!(effect, Effect::SessionChanged { .. });
+        let may_subscribe = |effect: &Effect| {
+            matches!(
+                effect,
+                Effect::SessionChanged { .. } | Effect::SessionsShown { .. }
+            )
+        };
         if effects.iter().any(may_subscribe) {
             self.know_subscriptions();
         }
@@ -71,13 +77,8 @@ impl EffectSink for ShardEffects {
         };
         self.tail.restart_at(next);
         self.release_relayed(next);
-        self.routes.sync_all();
-        self.know_subscriptions();
-        // The snapshot also skipped the signals for new queue entries.
-        self.dispatch.subscriptions.orphaned.send_replace(());
-        for session in self.registry.all() {
-            session.queue_grew();
-        }
+        self.sessions_replaced();
+        self.excerpt.wake_questions();
         if self.started.swap(true, Ordering::AcqRel) && seen < next {
             self.disconnect_subscribers_that_missed_events(self.shard);
             taken_back.iter().for_each(|shard| self.take_back(shard));
@@ -101,6 +102,16 @@ impl EffectSink for ShardEffects {
 }
 
 impl ShardEffects {
+    /// Acts on all sessions, after a change that has skipped their effects.
+    fn sessions_replaced(&self) {
+        self.routes.sync_all();
+        self.know_subscriptions();
+        self.dispatch.subscriptions.orphaned.send_replace(());
+        for session in self.registry.all() {
+            session.queue_grew();
+        }
+    }
+
     /// Records that this node has all subscriptions of the state. They change only in the callers
     /// of this method.
     fn know_subscriptions(&self) {
@@ -288,6 +299,12 @@ impl ShardEffects {
                 }
                 self.session_ended(client_id, *epoch);
             }
+            Effect::SessionLeft { client_id, epoch } => {
+                (self.registry).ended(client_id, *epoch, &self.dispatch.subscriptions)
+            }
+            Effect::SessionsShown { are_replaced: true } => self.sessions_replaced(),
+            Effect::SessionsShown { .. } => {}
+            Effect::ExcerptsDue => self.excerpt.wake_questions(),
             Effect::Judged {
                 device,
                 region,

@@ -183,15 +183,17 @@ impl FollowUp {
     }
 }
 
-fn has_light_nodes(meta: &MetaState) -> bool {
+pub(crate) fn has_light_nodes(meta: &MetaState) -> bool {
     let mut nodes = meta.nodes().values();
     nodes.any(|node| node.copies() != log::Copies::All)
 }
 
 /// The searches for ids of wills in the shards of other leaders, if this node leads a home.
 fn left_elsewhere(shards: &Shards) -> Vec<FollowUp> {
-    let map = shards.map();
-    if !map.defaults().any(|home| shards.get(home).leading.leads()) {
+    if !shards
+        .iter()
+        .any(|home| home.leading.leads() && shards.may_have_sessions(home))
+    {
         return Vec::new();
     }
     let others = shards.iter().filter(|shard| !shard.leading.leads());
@@ -226,8 +228,8 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
                 continue;
             };
             let lives = |state: &ShardState| {
-                let session = state.session(&of.client_id);
-                session.is_some_and(|session| session.record.epoch <= of.session_epoch)
+                let session = state.session_heading(&of.client_id);
+                session.is_some_and(|session| session.epoch <= of.session_epoch)
             };
             if knows(home, of.session_epoch) && !lives(&home.state.lock()) {
                 let epoch = ended.entry(of.client_id).or_default();
@@ -249,8 +251,8 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
                     follow_ups.push(FollowUp::Release { shard, once });
                 }
             } else if knows(home, once.epoch)
-                && (home.state.lock().session(&once.client_id))
-                    .is_none_or(|session| session.record.epoch > once.epoch)
+                && (home.session_heading(&once.client_id))
+                    .is_none_or(|session| session.epoch > once.epoch)
             {
                 let epoch = ended.entry(once.client_id).or_default();
                 *epoch = once.epoch.max(*epoch);

@@ -27,9 +27,10 @@ use source::FollowQuestion;
 use survey::SubscriptionSurvey;
 
 use super::dispatch::Dispatch;
+use super::queued_subscribers::SubscribersQuestion;
 use crate::router::ShardIndex;
 use crate::session::{Registry, Route, SessionHandle};
-use crate::shards::{EventSelection, Shard, Shards};
+use crate::shards::{EventSelection, Shard, Shards, run_excerpt_reader};
 
 /// Maximum time for the change between a source and the replica. Subscribers may wait that long.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,6 +67,9 @@ impl Following {
         let peers = dispatch.peers.clone();
         shards.questions.register(FollowQuestion { peers });
         shards.questions.register(RetainedScanQuestion);
+        shards
+            .questions
+            .register(SubscribersQuestion(Arc::clone(&dispatch)));
         shards.serve_event_reads();
         let survey = SubscriptionSurvey::new(Arc::clone(&shards), registry, Arc::clone(&dispatch));
         Following {
@@ -93,6 +97,11 @@ impl Following {
         }
         if self.begun.lock().insert(shard.index) {
             let (shards, peers) = (Arc::clone(&self.shards), self.dispatch.peers.clone());
+            (self.tasks).spawn(run_excerpt_reader(
+                self.node,
+                Arc::clone(&shards),
+                shard.index,
+            ));
             (self.tasks).spawn(reader::run(self.node, shards, shard.index, peers));
         }
     }
@@ -155,7 +164,9 @@ impl Following {
     /// false, and changes nothing, if the replica leads or stays busy.
     pub async fn set_aside(&self, shard: &Shard) -> bool {
         self.start_tasks(shard);
+        let _turn = shard.excerpt.turn.lock().await;
         let attempt = || async {
+            self.shards.keep_sessions(shard);
             match shard.hand_events_to_source() {
                 false if !shard.group.is_leader() => Err(()),
                 is_aside => Ok(is_aside),
@@ -173,6 +184,8 @@ impl Following {
     /// and changes nothing, if it does not reach the cursor soon.
     pub async fn use_replica(&self, shard: &Shard) -> bool {
         self.begin(shard);
+        // The excerpt rests, so that the replica can reach it.
+        let _turn = shard.excerpt.turn.lock().await;
         let (begun, _change) = (runtime::now(), ChangeToReplica(shard));
         while !shard.has_replica() {
             if let Some(kept_from) = shard.keep_replica_events() {

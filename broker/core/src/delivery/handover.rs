@@ -14,11 +14,13 @@
 //! own cursor once it accepts commands again.
 //!
 //! Most shards of regions never have a session. They are no homes, so a round of the handover does
-//! not visit them. A shard of which this node has no replica is never a home.
+//! not visit them. Without a replica of a home, this node reads its excerpt. Until it has that, the
+//! home counts as busy from the first event on, so the log keeps all events and choices for it.
 //!
 //! Messages that a region published before it got its own shard come first: every home confirms
 //! them from the region's old shards before the handover of its own shard begins.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,8 +36,7 @@ use tokio::sync::watch;
 use super::choices::{self, MemberChooser};
 use super::dispatch::Dispatch;
 use super::homes::{
-    CATCH_UP_POLL_INTERVAL, Home, RETRY_DELAY, has_sessions, may_have_sessions, position_of,
-    transfer,
+    Home, RETRY_DELAY, has_sessions, known_position, transfer, wait_for_excerpt, wait_for_sources,
 };
 use super::items::{LoggedMessage, RefPolicy};
 use super::moving_groups::MovingGroups;
@@ -120,7 +121,7 @@ async fn hand_over(
         if !is_behind {
             tokio::select! {
                 biased;
-                () = wait_for_sources(shard, shards) => is_behind = true,
+                () = wait_for_earlier_messages(shards, shard, handover.idle_homes()) => is_behind = true,
                 _ = leads.changed() => {}
                 _ = stop.changed() => {}
             }
@@ -158,10 +159,10 @@ impl<'a> Handover<'a> {
         let (shards_revision, replica) = (shards.revision(), source.watch_replica());
         let homes: BTreeMap<ShardIndex, Home> = shards
             .iter()
-            .filter(|home| may_have_sessions(shards, home))
-            .map(|home| (home.index, position_of(source, home)))
+            .filter(|home| shards.may_have_sessions(home))
+            .filter_map(|home| Some((home.index, known_position(source, home)?)))
             .collect();
-        Handover {
+        let mut handover = Handover {
             shards,
             dispatch,
             source,
@@ -173,7 +174,17 @@ impl<'a> Handover<'a> {
             shards_revision,
             replica,
             moving: MovingGroups::default(),
-        }
+        };
+        handover.add_homes(|home| shards.may_have_sessions(shards.get(home)));
+        handover
+    }
+
+    fn idle_homes(&self) -> Vec<ShardIndex> {
+        self.homes
+            .keys()
+            .copied()
+            .filter(|home| !self.busy.contains(home))
+            .collect()
     }
 
     /// Forgets removed homes. Adds new shards that take sessions, and each shard that has got a
@@ -210,11 +221,19 @@ impl<'a> Handover<'a> {
     }
 
     fn add_homes(&mut self, is_home: impl Fn(ShardIndex) -> bool) {
-        for home in self.shards.iter().filter(|home| is_home(home.index)) {
-            if !self.homes.contains_key(&home.index)
-                && let Some(at) = home.with_replica(|| position_of(self.source, home))
-            {
-                self.homes.insert(home.index, at.without_subscriptions());
+        let (shards, source) = (self.shards, self.source);
+        for home in shards.iter().filter(|home| is_home(home.index)) {
+            let Entry::Vacant(place) = self.homes.entry(home.index) else {
+                continue;
+            };
+            if let Some(at) = known_position(source, home) {
+                place.insert(at.without_subscriptions());
+            } else if shards.may_have_sessions(home) {
+                place.insert(Home::UNKNOWN);
+                self.busy.insert(home.index);
+                let known = wait_for_excerpt(shards, source, home);
+                self.transfers
+                    .push(known.map(move |at| (home.index, at)).boxed());
             }
         }
     }
@@ -240,6 +259,13 @@ impl<'a> Handover<'a> {
 
     /// Records below which offset all homes have their messages.
     fn report_progress(&self) {
+        if self
+            .homes
+            .keys()
+            .any(|home| self.shards.get(*home).may_miss_subscribers())
+        {
+            return;
+        }
         let of_busy = self.busy.iter().filter_map(|home| self.homes.get(home));
         let slowest = of_busy.map(|at| at.handed).min();
         let handed_over = slowest.unwrap_or(self.next).min(self.next);
@@ -267,7 +293,7 @@ impl<'a> Handover<'a> {
     fn transferred(&mut self, home: ShardIndex, at: Option<Home>) -> bool {
         self.busy.remove(&home);
         match at {
-            Some(_) if !self.shards.get(home).has_replica() => {
+            Some(_) if !self.shards.get(home).knows_sessions() => {
                 self.homes.remove(&home);
                 true
             }
@@ -284,6 +310,10 @@ impl<'a> Handover<'a> {
     /// the offset after the last event. Returns false if this node stops, or gives up its replica.
     async fn round(&mut self, latest: Offset, stop: &mut watch::Receiver<bool>) -> bool {
         let (shards, shard) = (self.shards, self.source);
+        // A round that begins no transfer waits for none, and the next event may always be there.
+        if let Some(Some((home, at))) = self.transfers.next().now_or_never() {
+            return self.transferred(home, at);
+        }
         let subscriptions = &self.dispatch.subscriptions;
         if self.next < latest && !subscriptions.any_queued() && !subscriptions.any_shared() {
             self.next = latest;
@@ -454,25 +484,9 @@ fn last_left(shard: &Shard, shards: &Shards) -> Option<(ShardIndex, Offset)> {
     Some((shards.named(&seal.region)?.index, Offset(seal.offset)))
 }
 
-/// Waits until all sessions have the messages that the region of `shard` published before it had
-/// this shard.
-async fn wait_for_sources(shard: &Shard, shards: &Shards) {
-    // Does not hold the map itself: moving a region waits for the users of the old map.
-    let sources = shards.map().sources(shard.index);
-    for source in sources {
-        let source = shards.get(source);
-        let is_handed = |home: &Shard| {
-            let sealed_at = source.state.lock().sealed_at(&shard.name);
-            sealed_at.is_some_and(|offset| home.state.lock().handed(&source.name) >= offset)
-        };
-        let earlier = shards.iter().filter(|home| home.index < shard.index);
-        for home in earlier.filter(|home| may_have_sessions(shards, home)) {
-            // A shard is removed only when all homes have everything.
-            let is_over = || [shard, source, home].iter().any(|one| one.is_removed());
-            while !is_handed(home) && !is_over() {
-                runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
-            }
-        }
+async fn wait_for_earlier_messages(shards: &Shards, shard: &Shard, homes: Vec<ShardIndex>) {
+    for home in homes {
+        wait_for_sources(shards, shard, shards.get(home)).await;
     }
 }
 

@@ -18,6 +18,8 @@ use crate::shards::{Shard, Shards};
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Polling interval while the local replica of a home shard catches up.
 pub(super) const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The same while this node has no excerpt of a home shard, which may be down.
+const EXCERPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum duration of one attempt to bring the local replica of the source shard up to date.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -35,6 +37,14 @@ pub(super) struct Home {
 }
 
 impl Home {
+    /// The position of a home that may lack all events.
+    pub(super) const UNKNOWN: Home = Home {
+        handed: Offset(0),
+        client: String::new(),
+        revision: 0,
+        erasures: 0,
+    };
+
     /// The position of a home whose subscriptions were not considered so far.
     pub(super) fn without_subscriptions(self) -> Self {
         Home {
@@ -48,12 +58,6 @@ impl Home {
     pub(super) fn has<P: AsRef<str>>(&self, offset: Offset, place: impl FnOnce() -> P) -> bool {
         offset < self.handed || offset == self.handed && place().as_ref() <= self.client.as_str()
     }
-}
-
-/// Whether `shard` has sessions, or may get some. Each node stores such a shard.
-#[must_use]
-pub fn may_have_sessions(shards: &Shards, shard: &Shard) -> bool {
-    shards.map().takes_sessions(shard.index) || has_sessions(shard)
 }
 
 /// The shards whose queues may have references: those in which a session has ever subscribed.
@@ -70,7 +74,7 @@ pub(super) fn has_sessions(shard: &Shard) -> bool {
 }
 
 /// Returns the position of `home`, as far as this node's replica knows.
-pub(super) fn position_of(source: &Shard, home: &Shard) -> Home {
+fn position_of(source: &Shard, home: &Shard) -> Home {
     let home = home.state.lock();
     Home {
         handed: home.handed(&source.name),
@@ -78,6 +82,48 @@ pub(super) fn position_of(source: &Shard, home: &Shard) -> Home {
         revision: home.subscriptions_revision(),
         erasures: home.erasures(),
     }
+}
+
+/// The same, if this node knows the sessions of `home` that subscribe to `source`.
+pub(super) fn known_position(source: &Shard, home: &Shard) -> Option<Home> {
+    home.knows_subscribers_of(source.index)
+        .then(|| position_of(source, home))
+}
+
+/// Waits until `home` has the messages that the region of `shard` published before it had this
+/// shard.
+pub(super) async fn wait_for_sources(shards: &Shards, shard: &Shard, home: &Shard) {
+    if home.index >= shard.index || !shards.may_have_sessions(home) {
+        return;
+    }
+    // Does not hold the map itself: moving a region waits for the users of the old map.
+    let sources = shards.map().sources(shard.index);
+    for source in sources {
+        let source = shards.get(source);
+        let is_handed = || {
+            let sealed_at = source.state.lock().sealed_at(&shard.name);
+            sealed_at.is_some_and(|offset| home.state.lock().handed(&source.name) >= offset)
+        };
+        // A shard is removed only when all homes have everything.
+        let is_over = || [shard, source, home].iter().any(|one| one.is_removed());
+        while !is_handed() && !is_over() {
+            runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits until this node has the excerpt of `home` with the subscribers of `source`. Returns the
+/// position of the home, or `None` if it was removed.
+pub(super) async fn wait_for_excerpt(
+    shards: &Shards,
+    source: &Shard,
+    home: &Shard,
+) -> Option<Home> {
+    while !home.knows_subscribers_of(source.index) && !home.is_removed() {
+        runtime::sleep(EXCERPT_POLL_INTERVAL).await;
+    }
+    wait_for_sources(shards, source, home).await;
+    (!home.is_removed()).then(|| position_of(source, home))
 }
 
 /// Sends a home its parts in order, and retries for as long as the home takes none. Returns the
@@ -137,7 +183,7 @@ async fn catch_up(
 ) -> Home {
     let begun = runtime::now();
     loop {
-        let Some(now) = home.with_replica(|| position_of(source, home)) else {
+        let Some(now) = known_position(source, home) else {
             // The handover leaves this shard out from now on.
             return before.clone();
         };

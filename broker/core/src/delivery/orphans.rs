@@ -17,7 +17,7 @@ use meridian_shard::{DropReason, EventRef, log};
 use tokio::sync::oneshot;
 
 use super::dispatch::Dispatch;
-use super::homes::{RETRY_DELAY, may_have_sessions, subscribed_homes};
+use super::homes::{RETRY_DELAY, subscribed_homes};
 use super::items::{ItemContent, LoggedMessage, SessionItem, pack};
 use super::recalls::Recalls;
 use crate::router::{RoutedMessage, ShardIndex};
@@ -174,6 +174,10 @@ async fn commit(home: &Shard, reassign: log::Reassign) -> bool {
             && home.submit_with(Box::new(proposal)).await
             && matches!(reply.await, Ok(Ok(_)))
         {
+            // An excerpt that lags would show the moved orphans once more.
+            while !home.is_removed() && !home.show_own_commands().await {
+                runtime::sleep(RETRY_DELAY).await;
+            }
             return true;
         }
         runtime::sleep(RETRY_DELAY).await;
@@ -194,8 +198,10 @@ async fn knows_members(shards: &Shards, dispatch: &Dispatch, groups: &BTreeSet<S
     {
         return true;
     }
-    let homes = shards.iter().filter(|home| may_have_sessions(shards, home));
-    let are_current: Vec<_> = homes.map(|home| home.catch_up(CATCH_UP_TIMEOUT)).collect();
+    let homes = shards.iter().filter(|home| shards.may_have_sessions(home));
+    let are_current: Vec<_> = homes
+        .map(|home| shards.catch_up_sessions(home, CATCH_UP_TIMEOUT))
+        .collect();
     join_all(are_current).await.into_iter().all(|it| it)
 }
 

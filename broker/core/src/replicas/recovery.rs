@@ -52,7 +52,7 @@ impl Replicas {
         let (name, machine) = (shard.name.clone(), shard.machine.clone());
         let transport = self.shared.transport.clone();
         let nodes = Vec::from_iter(self.meta.lock().nodes().keys().copied());
-        let has_sessions = self.shards.map().takes_sessions(shard.index);
+        let has_sessions = self.shards.may_have_sessions(shard);
         let begin = move |storage: &Storage| {
             let group = (name.as_str(), generation);
             if let Some(backup) = &backup {

@@ -19,7 +19,7 @@ keys! {
         /// A pattern with a group `region`, which extracts the region from a client id.
         client_region: Option<Regex> = Key::parsed("regular expression", region_pattern),
         /// New sessions begin in the shard of their region: the one in the client id, the only one
-        /// of the user or the tenant, or the one in `geo.regions`. Excludes light nodes.
+        /// of the user or the tenant, or the one in `geo.regions`.
         sessions_by_region: bool = Key::boolean().or(false),
     }
 }
@@ -37,16 +37,11 @@ impl Sharding {
         .with_sessions_by_region(self.sessions_by_region)
     }
 
-    /// The key that puts sessions into the shards of regions, if one does.
+    /// Whether sessions begin in the shards of regions without pointers, as in release 0.3. Such a
+    /// cluster cannot have light nodes.
     #[must_use]
-    pub fn session_key(&self) -> Option<&'static str> {
-        let by_pattern = self
-            .client_region
-            .as_ref()
-            .map(|_| "sharding.client_region");
-        by_pattern.or(self
-            .sessions_by_region
-            .then_some("sharding.sessions_by_region"))
+    pub fn needs_full_nodes(&self) -> bool {
+        self.client_region.is_some() && !self.sessions_by_region
     }
 }
 

@@ -1,5 +1,5 @@
 //! The sessions that this node knows by client id: those of connected clients, and persistent ones
-//! whose home shard has a replica here.
+//! in the replicas and excerpts of their home shards.
 //!
 //! One client id has one session [MQTT-3.1.4-3]; a second connection takes it over.
 
@@ -95,15 +95,21 @@ impl RegisteredSessions {
 }
 
 impl Registry {
-    /// Whether one more session of `user` may outlive its connection.
+    /// Whether one more session of `user` may outlive its connection. `absent`: the number of all
+    /// persistent sessions that are not registered here, and of those of `user`.
     #[must_use]
-    pub fn has_room(&self, user: Option<&str>, quota: SessionQuota) -> bool {
+    pub fn has_room(
+        &self,
+        user: Option<&str>,
+        absent: (usize, usize),
+        quota: SessionQuota,
+    ) -> bool {
         let below = |count: usize, max: u64| u64::try_from(count).is_ok_and(|count| count < max);
         let sessions = self.sessions.lock();
         let of_user = sessions.persistent_of.get(user.unwrap_or_default());
-        let of_user = of_user.copied().unwrap_or(0);
+        let of_user = of_user.copied().unwrap_or(0) + absent.1;
         let of_user_max = quota.per_user_max.max_of(user);
-        below(sessions.persistent, quota.total_max)
+        below(sessions.persistent + absent.0, quota.total_max)
             && of_user_max.is_none_or(|max| below(of_user, max))
     }
 

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, command_answer};
-use meridian_shard::{Applied, Contents, NodeRun, Reply};
+use meridian_shard::{
+    Applied, ConnectionEpoch, Contents, NodeRun, OpenedSession, Reply, SessionEpoch,
+};
 use parking_lot::Mutex;
 
 /// The replies to the last batch of each node, with the number of the node's run.
@@ -35,8 +37,20 @@ impl KeptAnswers {
                 Reply::Stale => command_answer::Reply::Stale(true),
                 Reply::Moved(command) => command_answer::Reply::Moved(*command),
                 Reply::NotEmpty(contents) => command_answer::Reply::NotEmpty(to_message(&contents)),
-                // Each node has a replica of the shards with sessions.
-                Reply::Opened(_) | Reply::NotOwner | Reply::Unheard { .. } => return,
+                Reply::Opened(opened) => command_answer::Reply::Opened(v1::SessionOpened {
+                    present: opened.present,
+                    epoch: opened.epoch.0,
+                    connection_epoch: opened.connection_epoch.0,
+                    unsent_from: opened.unsent_from,
+                }),
+                Reply::NotOwner => command_answer::Reply::NotOwner(true),
+                Reply::Unheard {
+                    node,
+                    connection_epoch,
+                } => command_answer::Reply::Unheard(v1::UnheardConnection {
+                    node: node.0,
+                    connection_epoch: connection_epoch.0,
+                }),
             });
             answers.others.push(v1::CommandAnswer { number, reply });
         }
@@ -67,6 +81,17 @@ pub(super) fn replies(answers: v1::Answers) -> Applied {
         Some(command_answer::Reply::Duplicate(_)) => Reply::Duplicate,
         Some(command_answer::Reply::Stale(_)) => Reply::Stale,
         Some(command_answer::Reply::Moved(command)) => Reply::Moved(Box::new(command)),
+        Some(command_answer::Reply::Opened(opened)) => Reply::Opened(Box::new(OpenedSession {
+            present: opened.present,
+            epoch: SessionEpoch(opened.epoch),
+            connection_epoch: ConnectionEpoch(opened.connection_epoch),
+            unsent_from: opened.unsent_from,
+        })),
+        Some(command_answer::Reply::NotOwner(_)) => Reply::NotOwner,
+        Some(command_answer::Reply::Unheard(unheard)) => Reply::Unheard {
+            node: NodeId(unheard.node),
+            connection_epoch: ConnectionEpoch(unheard.connection_epoch),
+        },
         Some(command_answer::Reply::NotEmpty(contents)) => {
             Reply::NotEmpty(Box::new(from_message(&contents)))
         }

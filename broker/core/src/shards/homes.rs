@@ -65,7 +65,8 @@ impl Shards {
     /// leads to no session: this node may not know yet that it has changed.
     pub(crate) fn certain_home_of(&self, client_id: &str) -> Option<&Shard> {
         let place = self.place_of_session(client_id);
-        let is_certain = place.pointer_epoch.is_none() || self.has_session(place.home, client_id);
+        let is_certain = self.has_session(place.home, client_id)
+            || place.pointer_epoch.is_none() && self.unknown_home(client_id).is_none();
         is_certain.then(|| self.get(place.home))
     }
 
@@ -77,6 +78,11 @@ impl Shards {
         wanted: ShardIndex,
         uses_pointers: bool,
     ) -> Result<SessionPlace, CommandRefusal> {
+        if let Some(unknown) = self.unknown_home(client_id)
+            && !Box::pin(unknown.show_own_commands()).await
+        {
+            return Err(CommandRefusal::Unavailable);
+        }
         let (mut place, default) = (self.place_of_session(client_id), self.default_of(client_id));
         if self.has_session(place.home, client_id) {
             if uses_pointers && place.home != default.index {
@@ -149,7 +155,7 @@ impl Shards {
             let upto_epoch = pointers.iter().map(|it| it.epoch).max().unwrap_or(0);
             home.propose(Body::RevokePointers(log::RevokePointers { upto_epoch }))
                 .await?;
-            // This replica now has each session that will ever begin by these pointers.
+            // This node now knows each session that will ever begin by these pointers.
             keep_unused(home, &mut pointers);
         }
         if !pointers.is_empty() {
@@ -162,6 +168,23 @@ impl Shards {
             default.propose(Body::DeletePointers(delete)).await?;
         }
         Ok(())
+    }
+
+    /// A shard that may have the client's session without a pointer, and of which this node has
+    /// neither a replica nor an excerpt yet.
+    fn unknown_home(&self, client_id: &str) -> Option<&Shard> {
+        let map = self.map();
+        let homes = map
+            .former_homes(client_id)
+            .into_iter()
+            .chain([map.of_client(client_id)]);
+        let unknown = homes
+            .filter_map(|home| self.find(home))
+            .find(|home| !home.knows_sessions());
+        unknown.filter(|_| {
+            self.home_pointer(client_id).is_none()
+                && !self.has_session(map.default_of_client(client_id), client_id)
+        })
     }
 
     fn default_of(&self, client_id: &str) -> &Shard {
@@ -185,7 +208,7 @@ impl Shards {
     }
 
     fn has_session(&self, home: ShardIndex, client_id: &str) -> bool {
-        (self.find(home)).is_some_and(|home| home.with_session(client_id, |_| ()).is_some())
+        (self.find(home)).is_some_and(|home| home.state.lock().has_session(client_id))
     }
 }
 
@@ -194,7 +217,7 @@ fn latest_epoch(shard: &Shard) -> u64 {
 }
 
 fn keep_unused(home: &Shard, pointers: &mut Vec<log::HomePointer>) {
-    let state = home.replica();
+    let state = home.home_state();
     pointers.retain(|it| (state.as_ref()).is_some_and(|state| !state.is_home_of(&it.client_id)));
 }
 

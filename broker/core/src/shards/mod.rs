@@ -10,12 +10,14 @@
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
 //! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
 //!   the other nodes, and these answer `questions`. `feed` has the cursor in the events.
+//!   `excerpt` has the sessions that this node needs, and `session_reads` asks for the others.
 
 mod answers;
 mod backend;
 mod device_counts;
 mod device_hold;
 mod event_reads;
+mod excerpt;
 mod exports;
 #[cfg(test)]
 mod fake_publisher;
@@ -47,6 +49,7 @@ mod retention;
 mod rounds;
 mod selection;
 mod serving_lease;
+mod session_reads;
 mod single_events;
 mod tail;
 mod ticks;
@@ -63,6 +66,7 @@ use bytes::Bytes;
 use device_counts::DeviceCounts;
 use device_hold::DeviceHold;
 pub use event_reads::EventWatch;
+pub(crate) use excerpt::{ExcerptProgress, run_excerpt_reader};
 pub use exports::Exports;
 use feed::EventFeed;
 pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, RedirectRound};
@@ -132,6 +136,7 @@ pub struct Shard {
     pub tail: Arc<EventTail>,
     /// The events that this node follows while it uses no replica.
     pub(crate) feed: Arc<EventFeed>,
+    pub(crate) excerpt: Arc<ExcerptProgress>,
     /// Messages that are in no log, and wait for its events.
     pub(crate) relayed: Arc<RelayedFixes>,
     /// Its Raft group.
@@ -274,6 +279,7 @@ impl Shard {
         if !self.gate.takes_commands() {
             return Err(CommandRefusal::Unavailable);
         }
+        let (changes_excerpt, had_replica) = (self.changes_excerpt(&command), self.has_replica());
         let (sender, receiver) = oneshot::channel();
         self.submit_with(Box::new(Proposal {
             command,
@@ -281,11 +287,15 @@ impl Shard {
             waiter: Waiter::Reply(sender),
         }))
         .await;
-        match runtime::timeout(COMMAND_TIMEOUT, receiver).await {
-            Ok(Ok(reply)) => reply,
-            Ok(Err(_)) => Err(CommandRefusal::Unavailable),
-            Err(_) => Err(CommandRefusal::Unknown),
-        }
+        let reply = match runtime::timeout(COMMAND_TIMEOUT, receiver).await {
+            Ok(Ok(reply)) => reply?,
+            Ok(Err(_)) => return Err(CommandRefusal::Unavailable),
+            Err(_) => return Err(CommandRefusal::Unknown),
+        };
+        let is_shown = !changes_excerpt
+            || had_replica && self.has_replica()
+            || Box::pin(self.show_own_commands()).await;
+        is_shown.then_some(reply).ok_or(CommandRefusal::Unknown)
     }
 
     /// Appends an entry that other shards get, too, if this node leads. The entry has no origin, so
@@ -475,6 +485,9 @@ impl Shards {
     pub fn new(current_map: Arc<CurrentMap>) -> Self {
         let questions = Questions::default();
         questions.register(progress::AskProgress);
+        questions.register(excerpt::ExcerptQuestion);
+        questions.register(session_reads::SummariesQuestion);
+        questions.register(session_reads::LogReadersQuestion);
         Shards {
             current_map,
             list: (0..SHARDS_MAX).map(|_| OnceLock::new()).collect(),

@@ -22,7 +22,7 @@ use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
 use super::ticks::Ticks;
 use super::unapplied::Unapplied;
-use super::{EventTail, Exports, Proposal, RelayedFixes, Shard, TailMemory};
+use super::{EventTail, ExcerptProgress, Exports, Proposal, RelayedFixes, Shard, TailMemory};
 use crate::offset::SharedOffset;
 use crate::router::ShardIndex;
 
@@ -57,6 +57,7 @@ pub(crate) struct OpenedShard {
 pub struct Core {
     pub(crate) state: Arc<Mutex<ShardState>>,
     pub(crate) tail: Arc<EventTail>,
+    pub(crate) excerpt: Arc<ExcerptProgress>,
     pub(crate) relayed: Arc<RelayedFixes>,
     admission: Arc<Mutex<Admission>>,
     pub(crate) leading: Arc<Leading>,
@@ -76,6 +77,7 @@ impl Core {
             state: Arc::new(Mutex::new(state)),
             tail: Arc::new(EventTail::new(Arc::clone(&shared.tail_memory))),
             relayed: Arc::default(),
+            excerpt: Arc::default(),
             admission,
             leading: Arc::new(Leading::new()),
             unapplied: Arc::new(unapplied),
@@ -127,6 +129,7 @@ impl ShardContext {
             tail: core.tail,
             feed: Arc::default(),
             relayed: core.relayed,
+            excerpt: core.excerpt,
             group,
             machine,
             replica_change: Default::default(),

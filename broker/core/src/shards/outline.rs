@@ -1,6 +1,6 @@
 //! The parts of a shard's state that each node knows, with or without a replica.
 //!
-//! Devices, sessions, retained messages and the history are only in [`Shard::replica`].
+//! Devices, retained messages and the history are only in [`Shard::replica`].
 
 use meridian_shard::{Offset, ShardState, log};
 use parking_lot::MutexGuard;

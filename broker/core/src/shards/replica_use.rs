@@ -78,7 +78,7 @@ impl ReplicaUse {
 }
 
 impl Shard {
-    /// Whether this node uses a replica of its own. Always true for a shard with sessions.
+    /// Whether this node uses a replica of its own. Always true for a default shard.
     #[must_use]
     pub fn has_replica(&self) -> bool {
         self.machine.usage.is_in_use()
@@ -106,13 +106,13 @@ impl Shard {
     }
 
     /// Reads the session of a client while the state is locked. Returns `None` if the shard has no
-    /// such session: each node has a replica of each shard with sessions.
+    /// such session, or if the excerpt of this node has only its heading.
     pub fn with_session<T>(
         &self,
         client_id: &str,
         read: impl FnOnce(&StoredSession) -> T,
     ) -> Option<T> {
-        self.replica()?.session(client_id).map(read)
+        self.state.lock().session(client_id).map(read)
     }
 
     /// Calls `read`, and returns its result if this node has used a replica all the while. Without
@@ -138,7 +138,7 @@ impl Shard {
         let (mut state, shown) = (self.state.lock(), &self.machine.usage.outline_index);
         let index = report.applied_index;
         if state.is_outline() && shown.fetch_max(index, Ordering::AcqRel) <= index {
-            *state = outline;
+            state.replace_outline(outline);
         }
     }
 
@@ -155,9 +155,11 @@ impl Shard {
         if aside.is_none() {
             let index = self.group.status().applied_index;
             let mut state = self.state.lock();
-            let outline = ShardState::of_outline(&self.name, &state.outline());
+            let outline = state.to_outline();
             *aside = Some(AsideReplica::of(std::mem::replace(&mut *state, outline)));
             usage.outline_index.store(index, Ordering::Release);
+            (self.excerpt.newest_index).store(self.newest_shown_index(), Ordering::Release);
+            self.excerpt.shown_index.send_replace(index);
             usage.set(false);
             drop(state);
             // The replica may never apply the commands that are committed already. The leader's
@@ -211,6 +213,7 @@ impl Shard {
         let continues = |cursor| kept_from.is_some_and(|from| from <= cursor && cursor <= next);
         let mut state = self.state.lock();
         let shown = usage.outline_index.load(Ordering::Acquire);
+        let shown = shown.max(self.excerpt.newest_index.load(Ordering::Acquire));
         if applied.applied_index < shown.max(1) || !cursor.is_none_or(continues) {
             return false;
         }
@@ -219,6 +222,7 @@ impl Shard {
         let from = cursor.unwrap_or(next);
         let mut effects = aside.kept.take().map_or(Vec::new(), |(_, kept)| kept);
         effects.retain(|effect| !matches!(effect, Effect::Event { offset, .. } if *offset < from));
+        effects.insert(0, Effect::SessionsShown { are_replaced: true });
         self.tail.restart_at(from);
         self.machine.effects.effects(effects);
         *slot = None;

@@ -143,6 +143,18 @@ fn all_totals(shards: &Shards) -> ShardTotals {
     all.fold(ShardTotals::default(), add)
 }
 
+/// The persistent sessions of which this node has only the headings, and the offline ones of them.
+fn absent_sessions(shards: &Shards) -> (usize, usize) {
+    let (mut all, mut offline) = (0, 0);
+    for shard in shards.iter() {
+        for (_, session) in shard.state.lock().absent_sessions().iter() {
+            all += usize::from(session.is_persistent);
+            offline += usize::from(session.node.is_none());
+        }
+    }
+    (all, offline)
+}
+
 fn values(node: &Observed) -> Vec<(&'static str, String)> {
     let counters = &node.dispatch.counters;
     let traffic = counters.traffic();
@@ -150,7 +162,8 @@ fn values(node: &Observed) -> Vec<(&'static str, String)> {
     let sessions = node.registry.all();
     // The session waits for its client, which is connected to no node.
     let is_offline = |session: &&Arc<SessionHandle>| !session.is_connected();
-    let disconnected = sessions.iter().filter(is_offline).count();
+    let (absent, absent_offline) = absent_sessions(&node.shards);
+    let disconnected = sessions.iter().filter(is_offline).count() + absent_offline;
     let sum = |counts: [u64; 3]| counts.iter().sum::<u64>().to_string();
     let mut values = vec![
         (
@@ -170,7 +183,7 @@ fn values(node: &Observed) -> Vec<(&'static str, String)> {
             counters.sessions_expired_total().to_string(),
         ),
         ("clients/maximum", counters.connections_max().to_string()),
-        ("clients/total", sessions.len().to_string()),
+        ("clients/total", (sessions.len() + absent).to_string()),
         (
             "subscriptions/count",
             node.dispatch.subscriptions.len().to_string(),

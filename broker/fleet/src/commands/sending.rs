@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_auth::Scope;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_cluster::table::TableError;
+use meridian_core::delivery::queued_subscribers;
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 
@@ -71,7 +72,9 @@ pub async fn send(
     };
     let record_id = command.record_id(&found.key);
     let message = message(&command, &record_id).ok_or(NewCommandError::Topic)?;
-    command.has_session = node.broker.dispatch.subscriptions.wants_queued(&message);
+    let queued = queued_subscribers(&node.shards, &node.broker.dispatch, &message).await;
+    let unsent = SendCommandError::Unsent(CommandRefusal::Unavailable);
+    command.has_session = queued.or(Err(unsent))?.is_wanted;
     let commands = node.table::<CommandRecord>(scope);
     // The record comes first, so that each receipt finds it.
     let command = commands.insert_new(&record_id, command).await?;

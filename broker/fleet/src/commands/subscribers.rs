@@ -14,7 +14,7 @@ use super::record::{CommandRecipient, CommandRecord};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The sessions that would get the command now. This node knows the queued ones of all nodes.
+/// The sessions that would get the command now, among those that this node knows.
 pub(crate) fn subscribers(
     node: &Node,
     command: &CommandRecord,

@@ -12,13 +12,16 @@ use meridian_base::clock::wall_ms;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_cluster::table::{TableError, key_of};
-use meridian_core::session::{Audience, SessionHandle};
+use meridian_core::delivery::queued_subscribers;
+use meridian_core::session::Audience;
 use meridian_core::shards::Shard;
 use meridian_node::catch_up::{NoMetaLeader, catch_up};
 use meridian_node::node::Node;
-use meridian_shard::{Reply, StoredSession, log};
+use meridian_proto::cluster::v1;
+use meridian_shard::{Reply, log};
 
-use super::record::{CommandRecord, CommandState};
+use super::message;
+use super::record::{CommandRecipient, CommandRecord, CommandState};
 use super::subscribers::{is_device, listens_elsewhere, subscribers};
 use crate::named_device::{NamedDevice, NamedDeviceError};
 
@@ -126,10 +129,18 @@ async fn waiting_copies<'a>(
     }
     let key = key_of::<CommandRecord>(record_id);
     let (mut copies, mut has_device) = (Vec::new(), false);
-    for session in subscribers(node, command, record_id, Audience::Queued) {
-        let is_own = is_device(node, command, &session);
+    let message = message(command, record_id).ok_or(WithdrawError::MayBeSent)?;
+    let queued = queued_subscribers(&node.shards, &node.broker.dispatch, &message).await;
+    for session in queued.or(Err(WithdrawError::Unconfirmed))?.sessions {
+        let filters = Vec::from_iter(session.filters.iter().filter_map(|it| it.parse().ok()));
+        let recipient = CommandRecipient {
+            client_id: &session.client_id,
+            user: session.user.as_deref(),
+            filters: &filters,
+        };
+        let is_own = command.is_device(node.broker.auth.cluster(), recipient);
         let noted = command.unsent_after.get(&*session.client_id).copied();
-        match UnsentCopy::find(node, &session, &key, noted).await? {
+        match UnsentCopy::find(node, &session.client_id, &key, noted).await? {
             None if is_own => return Err(WithdrawError::MayBeSent),
             Some(copy) if is_own => copies.insert(0, copy),
             copy => copies.extend(copy),
@@ -150,41 +161,45 @@ struct UnsentCopy<'a> {
 impl<'a> UnsentCopy<'a> {
     async fn find(
         node: &'a Node,
-        session: &SessionHandle,
+        client_id: &str,
         key: &str,
         noted_epoch: Option<u64>,
     ) -> Result<Option<Self>, WithdrawError> {
-        let client_id = &*session.client_id;
         let home = node.shards.get(node.shards.home_of(client_id));
         catch_up_with(node, home).await?;
-        let is_decided = |it: &StoredSession| {
-            noted_epoch.is_some() || it.record.connected || !places(it, key).is_empty()
-        };
-        let has_arrived = || home.with_session(client_id, is_decided).unwrap_or(true);
-        runtime::poll_until(
-            runtime::now() + SESSION_TIMEOUT,
-            SESSION_INTERVAL,
-            has_arrived,
-        )
-        .await;
-        let copy = home.with_session(client_id, |session| {
-            let (record, settled) = (&session.record, places(session, key));
-            let is_unsent = match settled.first() {
-                Some(seq) => *seq >= record.unsent_from,
-                None => noted_epoch == Some(record.connection_epoch),
+        let (deadline, ids) = (runtime::now() + SESSION_TIMEOUT, [client_id.to_owned()]);
+        loop {
+            let found = node.shards.session_summaries(home, &ids, Some(key)).await;
+            let found = found.or(Err(WithdrawError::Unconfirmed))?.pop();
+            let Some(v1::SessionSummary {
+                heading: Some(session),
+                places,
+                unsent_from,
+                ..
+            }) = found
+            else {
+                return Ok(None);
             };
-            (is_unsent && !record.connected).then(|| UnsentCopy {
+            let is_unsent = match places.first() {
+                _ if session.node.is_some() => false,
+                Some(seq) => *seq >= unsent_from,
+                None if noted_epoch.is_none() && runtime::now() < deadline => {
+                    runtime::sleep(SESSION_INTERVAL).await;
+                    continue;
+                }
+                None => noted_epoch == Some(session.connection_epoch),
+            };
+            return Ok(is_unsent.then(|| UnsentCopy {
                 home,
                 deletion: log::Settle {
                     client_id: client_id.to_owned(),
-                    session_epoch: record.epoch,
-                    settled,
+                    session_epoch: session.epoch,
+                    settled: places,
                     ..Default::default()
                 },
-                connection_epoch: record.connection_epoch,
-            })
-        });
-        Ok(copy.flatten())
+                connection_epoch: session.connection_epoch,
+            }));
+        }
     }
 
     async fn delete(self, node: &Node) -> Result<(), WithdrawError> {
@@ -196,7 +211,9 @@ impl<'a> UnsentCopy<'a> {
             return Err(WithdrawError::Unconfirmed);
         }
         catch_up_with(node, home).await?;
-        let last = home.with_session(&client_id, |session| session.record.connection_epoch);
+        let last = home
+            .session_heading(&client_id)
+            .map(|session| session.connection_epoch);
         let has_stayed_away = last == Some(self.connection_epoch);
         has_stayed_away
             .then_some(())
@@ -205,15 +222,6 @@ impl<'a> UnsentCopy<'a> {
 }
 
 async fn catch_up_with(node: &Node, home: &Shard) -> Result<(), WithdrawError> {
-    let is_current = node.shards.catch_up_with(home, SESSION_TIMEOUT).await;
+    let is_current = node.shards.catch_up_sessions(home, SESSION_TIMEOUT).await;
     is_current.then_some(()).ok_or(WithdrawError::Unconfirmed)
-}
-
-/// The sequence numbers of the command with this key in the queue of a session.
-fn places(session: &StoredSession, key: &str) -> Vec<u64> {
-    let places = session.queue.iter().filter_map(|(seq, entry)| {
-        let message = entry.queued.as_ref()?.message.as_ref()?;
-        (message.correlation_data.as_deref()? == key.as_bytes()).then_some(*seq)
-    });
-    places.collect()
 }

@@ -9,8 +9,9 @@ use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_cluster::table::{Records, put_entry};
+use meridian_core::delivery::queued_subscribers;
 use meridian_core::router::{ShardIndex, topic};
-use meridian_core::shards::Shard;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::gaps;
@@ -270,7 +271,19 @@ impl<'a> JobRound<'a> {
         if shard.is_down() || self.unavailable.iter().any(|one| one.index == shard.index) {
             return Ok(());
         }
-        command.has_session = node.broker.dispatch.subscriptions.wants_queued(&message);
+        let Ok(queued) = queued_subscribers(&node.shards, &node.broker.dispatch, &message).await
+        else {
+            let (name, source) = (shard.name.clone(), CommandRefusal::Unavailable);
+            self.fail(
+                shard,
+                JobTurnError::Refused {
+                    shard: name,
+                    source,
+                },
+            );
+            return Ok(());
+        };
+        command.has_session = queued.is_wanted;
         let plan = |known: Records<'_>| {
             still_running(known, job)?;
             let is_new = !known.contains::<CommandRecord>(&id);

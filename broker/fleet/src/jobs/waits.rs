@@ -56,7 +56,7 @@ pub(super) async fn reasons(
 
 /// The clients of a node that does not answer count as not connected, as they do for the runner.
 async fn ask(node: &Node, other: NodeId, query: &v1::JobListenersQuery) -> Vec<(String, i64)> {
-    // A question needs a shard, and each node has the home shards of sessions.
+    // A question needs a shard, and each node has the default shards.
     let shard = node.shards.get(node.shards.home_of(""));
     let answer = shard.ask_node::<ListenersQuestion>(other, query, Respondent::Replica);
     connection_times(node, answer.await.unwrap_or_default())

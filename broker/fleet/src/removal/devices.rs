@@ -86,7 +86,7 @@ async fn erase_traces(node: &Node, forgotten: &Forgotten) -> Result<usize, Remov
         events::erase(shard, &found).await?;
     }
     for shard in node.shards.iter() {
-        erase_queued(shard, forgotten).await?;
+        erase_queued(node, shard, forgotten).await?;
     }
     // From now on, no shard takes a device that another one released before the deletion. Some may
     // have done so after the first search.
@@ -138,7 +138,7 @@ async fn has_data(node: &Node, forgotten: &Forgotten) -> Result<bool, RemovalErr
             return Ok(true);
         }
         let mut after = String::new();
-        while let Some(search) = forgotten.search_queues(shard, &after) {
+        while let Some(search) = forgotten.search_queues(node, shard, &after).await? {
             if !search.devices.is_empty() {
                 return Ok(true);
             }
@@ -190,7 +190,11 @@ pub(super) async fn erase_history(
 }
 
 /// Erases messages from the queues of the sessions with this home shard.
-pub(super) async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result<(), RemovalError> {
+pub(super) async fn erase_queued(
+    node: &Node,
+    shard: &Shard,
+    forgotten: &Forgotten,
+) -> Result<(), RemovalError> {
     // This command is for no session. After it, no message arrives that was read from the events
     // before they were erased.
     let refuse = log::EraseQueued {
@@ -199,7 +203,9 @@ pub(super) async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result
     };
     propose(shard, log::command::Body::EraseQueued(refuse)).await?;
     let mut after = String::new();
-    while let Some(QueueSearch { upto, devices }) = forgotten.search_queues(shard, &after) {
+    while let Some(QueueSearch { upto, devices }) =
+        forgotten.search_queues(node, shard, &after).await?
+    {
         let devices: Vec<String> = devices.into_iter().collect();
         for devices in devices.chunks(DEVICES_MAX) {
             let erase = log::EraseQueued {

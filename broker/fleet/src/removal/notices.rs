@@ -8,11 +8,10 @@ use std::time::Duration;
 use meridian_auth::Scope;
 use meridian_base::runtime;
 use meridian_core::router::topic;
-use meridian_core::shards::Shard;
 use meridian_core::tenants::has_topic;
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
-use meridian_shard::{DeviceTopics, Offset, log, only_clears};
+use meridian_shard::{DeviceTopics, log, only_clears};
 
 use super::error::RemovalError;
 use super::events::{self, ErasureSearch};
@@ -29,27 +28,13 @@ pub(super) async fn erase(node: &Node) -> Result<(), RemovalError> {
     }
     runtime::sleep(DELIVERY_DELAY).await;
     for mut search in searches {
-        if let Some(awaited) = oldest_awaited(node, search.shard) {
+        // Without its notices, a client would keep its copies of the deleted messages.
+        if let Some(awaited) = node.shards.oldest_awaited(search.shard).await? {
             search.rest.end = search.rest.end.min(awaited);
         }
         erase_found(node, search).await?;
     }
     Ok(())
-}
-
-/// The oldest event of `source` that a session has yet to get. Without its notices, the client
-/// would keep its copies of the deleted messages.
-fn oldest_awaited(node: &Node, source: &Shard) -> Option<Offset> {
-    let in_home = |home: &Shard| {
-        let state = home.replica()?;
-        let offsets = state
-            .log_readers()
-            .filter_map(|session| session.oldest_offset(&source.name));
-        offsets
-            .chain(state.orphans().oldest_offset(&source.name))
-            .min()
-    };
-    node.shards.iter().filter_map(in_home).min()
 }
 
 async fn erase_found(node: &Node, mut search: ErasureSearch<'_>) -> Result<(), RemovalError> {

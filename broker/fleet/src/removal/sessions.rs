@@ -28,7 +28,7 @@ pub(super) enum RemovalPass {
 pub(super) struct SessionEnds<'a>(Vec<(&'a Shard, Body)>);
 
 impl<'a> SessionEnds<'a> {
-    /// Finds the sessions and the due wills of `owner`. Each node has all shards with sessions.
+    /// Finds the sessions and the due wills of `owner`.
     pub(super) async fn find(
         node: &'a Node,
         owner: &RemovedOwner<'_>,
@@ -36,23 +36,27 @@ impl<'a> SessionEnds<'a> {
     ) -> Result<Self, RemovalError> {
         let mut commands = Vec::new();
         for shard in node.shards.iter() {
-            // A shard keeps its sessions when `sharding.client_region` is taken away.
-            let has_sessions = shard
-                .replica()
-                .is_some_and(|state| state.sessions().next().is_some());
-            if !has_sessions && !node.shards.map().takes_sessions(shard.index) {
+            if !node.shards.may_have_sessions(shard) {
                 continue;
             }
-            if !shard.catch_up(CATCH_UP_TIMEOUT).await {
+            if !node.shards.catch_up_sessions(shard, CATCH_UP_TIMEOUT).await {
                 return Err(RemovalError::NoLeader);
             }
-            let state = shard.replica().ok_or(RemovalError::NoLeader)?;
-            for record in state.sessions().map(|session| &session.record) {
-                if (pass == RemovalPass::Last || !record.connected) && owner.has_user(&record.owner)
+            let state = shard.home_state().ok_or(RemovalError::NoLeader)?;
+            let whole = state
+                .sessions()
+                .map(|it| (&*it.record.client_id, it.heading()));
+            let absent = state
+                .absent_sessions()
+                .iter()
+                .map(|(id, it)| (id, it.clone()));
+            for (client_id, session) in whole.chain(absent) {
+                if (pass == RemovalPass::Last || session.node.is_none())
+                    && owner.has_user(&session.owner)
                 {
                     let end = log::EndSession {
-                        client_id: record.client_id.clone(),
-                        session_epoch: record.epoch,
+                        client_id: client_id.to_owned(),
+                        session_epoch: session.epoch,
                     };
                     commands.push((shard, Body::EndSession(end)));
                 }

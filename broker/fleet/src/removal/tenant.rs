@@ -55,7 +55,7 @@ async fn erase_with_shards(
         // these data.
         let forgotten = Forgotten::new(node, keys, device_patterns(node));
         for shard in node.shards.iter() {
-            devices::erase_queued(shard, &forgotten).await?;
+            devices::erase_queued(node, shard, &forgotten).await?;
             devices::erase_history(node, shard, forgotten.row_searches(shard)).await?;
         }
         Box::pin(devices::erase_devices(node, forgotten.keys)).await?;

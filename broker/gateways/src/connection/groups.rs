@@ -117,7 +117,7 @@ impl SharedMessages {
         }
         // Messages that the log knows are in the session's queue.
         if link.logged.is_some()
-            && let Some(state) = scope.broker.shards.get(link.home).replica()
+            && let Some(state) = scope.broker.shards.get(link.home).home_state()
             && let Some(session) = state.session(&link.client_id)
         {
             let queued = unsent.iter().filter_map(|seq| {
@@ -201,7 +201,7 @@ fn unsent_entries(scope: &SessionScope<'_>) -> BTreeMap<u64, Option<QueueItem>> 
     let (Some(&first), Some(&last)) = (unsent.keys().next(), unsent.keys().next_back()) else {
         return unsent;
     };
-    let Some(state) = scope.broker.shards.get(scope.link.home).replica() else {
+    let Some(state) = scope.broker.shards.get(scope.link.home).home_state() else {
         return unsent;
     };
     let items = state

@@ -77,7 +77,7 @@ use meridian_auth::peer::ClientOrigin;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::session::TakenMail;
+use meridian_core::session::{Mail, TakenMail};
 use meridian_mqtt::codec::CodecError;
 use meridian_mqtt::packet::{Packet, Publish};
 use meridian_mqtt::reason::ReasonCode;
@@ -265,15 +265,28 @@ impl<S: ClientStream> Connection<S> {
             scope.broker.counters.delivered(received_ms);
         }
         let mail = std::mem::take(&mut self.wakeups.mail);
+        // The queue goes on only when it shows the reports that the log has confirmed.
+        let home = scope.broker.shards.get(scope.link.home);
+        let may_lag = !home.has_replica()
+            && mail
+                .iter()
+                .any(|it| matches!(it, Mail::ReceiptsCommitted(_)));
         let successors = mail::take_mail(mail, &mut scope, parts, &mut self.packets);
         if queue_grew {
             parts.queue.wake();
         }
-        if successors.is_empty() {
+        if successors.is_empty() && !may_lag {
             return None;
         }
         let (limits, packets) = (&mut self.limits, &mut self.packets);
-        Some(Box::pin(limits.put_off(successors, packets, scope.link)))
+        Some(Box::pin(async move {
+            if may_lag && !home.show_own_commands().await {
+                scope.disconnect_unavailable();
+            }
+            if !successors.is_empty() {
+                limits.put_off(successors, packets, scope.link).await;
+            }
+        }))
     }
 
     /// Reads the rest after the connection has failed. It may contain a DISCONNECT [MQTT-3.14.4-3].

@@ -51,15 +51,16 @@ pub(super) async fn open(
     let shard = broker.shards.get(home);
     let longest_s = broker.session_limits.session_expiry_max_s;
     let expiry_s = connect.expiry_s().min(longest_s);
-    let known = shard.with_session(client_id, |_| ()).is_some();
-    let is_new = known_handle.is_none_or(|handle| !handle.is_persistent());
-    let quota = broker.limits.session_quota();
-    if expiry_s > 0 && is_new && !broker.registry.has_room(user, quota) {
+    let known = shard
+        .session_heading(client_id)
+        .map(|session| session.is_persistent);
+    let is_new = known != Some(true) && known_handle.is_none_or(|handle| !handle.is_persistent());
+    if expiry_s > 0 && is_new && !has_room(broker, user) {
         return Err(ReasonCode::QuotaExceeded);
     }
     // In a cluster, a client id has one connection across all nodes, so the log records each of
     // them.
-    let opened = if expiry_s > 0 || connect.will.is_some() || known || !broker.is_alone {
+    let opened = if expiry_s > 0 || connect.will.is_some() || known.is_some() || !broker.is_alone {
         let will = will_to_log(broker, context, connect, client_id).await;
         let heard = drain_remote_connection(broker, client_id, home).await;
         let open = log::OpenSession {
@@ -100,6 +101,12 @@ pub(super) async fn open(
         is_persistent,
     );
     Ok((link, opened))
+}
+
+/// Whether one more session of `user` may outlive its connection.
+fn has_room(broker: &Broker, user: Option<&str>) -> bool {
+    let absent = broker.shards.absent_persistent(user.unwrap_or_default());
+    (broker.registry).has_room(user, absent, broker.limits.session_quota())
 }
 
 /// Returns the will of the client as the log stores it.
@@ -183,14 +190,17 @@ fn take_mailbox(
     });
     // The client id may have connected to another node meanwhile. A later connection finds the
     // handle.
-    let is_newest = |epoch: ConnectionEpoch| {
-        let state = broker.shards.get(home).replica();
-        let session = state.as_ref().and_then(|state| state.session(client_id));
-        let record = session.map(|session| &session.record);
-        record.is_some_and(|record| record.connected && record.connection_epoch == epoch.0)
-    };
-    if !is_registered || connection_epoch.is_some_and(|epoch| !is_newest(epoch)) {
+    let is_newest = connection_epoch.map_or(Some(true), |epoch| {
+        (broker.shards.get(home)).with_session(client_id, |session| session.is_connected_by(epoch))
+    });
+    if !is_registered || is_newest != Some(true) {
         handle.evict();
+    }
+    // The session has ended or left the excerpt, so no effect would remove the handle.
+    if is_newest.is_none() {
+        broker
+            .registry
+            .remove(&handle, &broker.dispatch.subscriptions);
     }
     AcceptedClient {
         handle,
@@ -208,15 +218,9 @@ async fn drain_remote_connection(
     client_id: &Text,
     home: ShardIndex,
 ) -> Option<ConnectionEpoch> {
-    let known = {
-        let state = broker.shards.get(home).replica();
-        let session = state.as_ref().and_then(|state| state.session(client_id));
-        let record = session.map(|session| &session.record);
-        record
-            .filter(|record| record.connected && record.node != broker.id.0)
-            .map(|record| (record.node, ConnectionEpoch(record.connection_epoch)))
-    };
-    let (at, connection_epoch) = known?;
+    let known = broker.shards.get(home).session_heading(client_id)?;
+    let at = known.node.filter(|node| *node != broker.id.0)?;
+    let connection_epoch = ConnectionEpoch(known.connection_epoch);
     broker
         .dispatch
         .peers
@@ -230,10 +234,10 @@ async fn drain_remote_connection(
 /// that is still delayed [MQTT-3.1.3-9].
 async fn publish_due_will(broker: &Broker, client_id: &Text, home: ShardIndex) {
     let shard = broker.shards.get(home);
-    let is_delayed = {
-        shard.with_session(client_id, |session| session.record.will_due_ms.is_some()) == Some(true)
-    };
-    if is_delayed {
+    if shard
+        .session_heading(client_id)
+        .is_some_and(|session| session.has_delayed_will)
+    {
         let tick = log::command::Body::Tick(log::Tick::default());
         shard.submit(tick).await;
     }

@@ -81,7 +81,7 @@ impl QueueProgress {
     ) -> Vec<Resume> {
         let link = scope.link;
         let copies: Vec<(u64, QueueItem)> = {
-            let Some(state) = scope.broker.shards.get(link.home).replica() else {
+            let Some(state) = scope.broker.shards.get(link.home).home_state() else {
                 return Vec::new();
             };
             let own = |it: &&StoredSession| {
@@ -135,7 +135,7 @@ impl QueueProgress {
     fn move_refs(&mut self, scope: &mut SessionScope<'_>) -> bool {
         let (broker, link) = (scope.broker, scope.link);
         let (recalled, unparked) = {
-            let state = broker.shards.get(link.home).replica();
+            let state = broker.shards.get(link.home).home_state();
             let Some(session) = state.as_ref().and_then(|it| it.session(&link.client_id)) else {
                 return false;
             };
@@ -178,7 +178,7 @@ impl QueueProgress {
             .logged
             .filter(|_| self.events.poll(now))
             .and_then(|logged| {
-                let state = scope.broker.shards.get(link.home).replica()?;
+                let state = scope.broker.shards.get(link.home).home_state()?;
                 take_entries(&state, &link.handle, logged.connection_epoch, self.high)
             });
         let Some(NextEntries {
@@ -448,7 +448,7 @@ impl QueueProgress {
         seq: u64,
     ) -> Option<ShardSubmission> {
         let queued = {
-            let state = broker.shards.get(link.home).replica()?;
+            let state = broker.shards.get(link.home).home_state()?;
             let (session, limits) = (state.session(&link.client_id)?, state.settings());
             let Some(entry) = session.queue.get(&seq) else {
                 self.settlement.next().again.push(seq);

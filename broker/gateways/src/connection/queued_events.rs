@@ -92,7 +92,7 @@ impl QueuedEvents {
     /// is woken afterwards, as if its queue had grown.
     pub(super) fn read(&mut self, broker: &Broker, link: &AcceptedClient, first: u64) {
         let mut wanted: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        let state = broker.shards.get(link.home).replica();
+        let state = broker.shards.get(link.home).home_state();
         let session = state.iter().filter_map(|it| it.session(&link.client_id));
         for (_, event) in session.flat_map(|it| it.refs.iter_from(first).take(READ_MAX)) {
             match wanted.get_mut(&event.kind.source) {

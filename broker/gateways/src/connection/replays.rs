@@ -216,7 +216,7 @@ impl OpenReplays {
         if reply.map_err(|_| ReplayFailure::Unavailable)? == Reply::Done {
             send_direct(scope, &mut page);
         }
-        let state = home.replica().ok_or(ReplayFailure::Unavailable)?;
+        let state = home.home_state().ok_or(ReplayFailure::Unavailable)?;
         let session = (state.session(&link.client_id)).filter(|it| it.is_connected_by(connection));
         let logged = session.map_or(&[][..], |session| &session.record.replays);
         // The replay has ended in some shards, or its page has to be read again.

@@ -329,7 +329,7 @@ impl RetainedScans {
         if !link.handle.is_persistent() {
             return PAGE_MESSAGES_MAX;
         }
-        let Some(state) = scope.broker.shards.get(link.home).replica() else {
+        let Some(state) = scope.broker.shards.get(link.home).home_state() else {
             return 0;
         };
         // The other half is for messages that are published meanwhile.

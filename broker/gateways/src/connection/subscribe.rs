@@ -100,7 +100,7 @@ impl ClientSubscriptions {
     pub(super) fn resume(&mut self, scope: &SessionScope<'_>) {
         let (shards, link) = (&scope.broker.shards, scope.link);
         let map = shards.map();
-        if let Some(state) = shards.get(link.home).replica()
+        if let Some(state) = shards.get(link.home).home_state()
             && let Some(session) = state.session(&link.client_id)
         {
             let owing = session

@@ -30,7 +30,11 @@ pub(super) async fn session_id(
     }
     // This node's replica may still lack a session from before the user moved into its tenant.
     let home = broker.shards.get(broker.shards.home_of(asked));
-    match home.catch_up(NEW_LEADER_TIMEOUT).await {
+    match broker
+        .shards
+        .catch_up_sessions(home, NEW_LEADER_TIMEOUT)
+        .await
+    {
         true => look_up(),
         false => Err(Refusal::Session.with(ReasonCode::ServerUnavailable)),
     }

@@ -22,7 +22,7 @@ impl Room {
     /// Returns the room in the session's queue; `None` if the session has ended. Half of the queue
     /// of an offline client is for messages that are published meanwhile.
     fn of(link: &AcceptedClient, epoch: SessionEpoch, broker: &Broker) -> Option<Room> {
-        let state = broker.shards.get(link.home).replica()?;
+        let state = broker.shards.get(link.home).home_state()?;
         let session = state.session(&link.client_id)?;
         if session.record.epoch != epoch.0 {
             return None;

@@ -140,6 +140,24 @@ impl RefQueue {
         }
     }
 
+    /// Sets or deletes a block of an excerpt.
+    pub(super) fn replace_row(&mut self, key: u64, row: Option<&[u8]>) {
+        self.remove(key);
+        if let Some(row) = row {
+            self.restore(key, row);
+        }
+    }
+
+    /// The blocks as the store has them, with their keys.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (u64, Vec<u8>)> {
+        (self.blocks.iter()).map(|(key, block)| (*key, block.to_log().encode_to_vec()))
+    }
+
+    /// The shards that have the events.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
+        self.lowest.keys().map(String::as_str)
+    }
+
     /// Adds references, numbered from `next_seq` on.
     pub(super) fn append(
         &mut self,

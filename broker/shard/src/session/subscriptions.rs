@@ -44,7 +44,7 @@ impl OwnRecords {
     }
 
     /// Returns false if there is no subscription with this filter.
-    fn remove(&mut self, filter: &str) -> bool {
+    pub(super) fn remove(&mut self, filter: &str) -> bool {
         let Some((filter, old)) = self.by_filter.remove_entry(filter) else {
             return false;
         };

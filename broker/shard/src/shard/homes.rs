@@ -18,19 +18,23 @@ use crate::{keys, log};
 /// The pointers of this shard to others, and the validity of those that lead here.
 pub(super) struct HomePointers {
     by_client: BTreeMap<String, log::HomePointer>,
+    /// Their number for each home.
+    counts: BTreeMap<String, usize>,
     revoked_epoch: u64,
 }
 
 impl HomePointers {
     pub(super) fn restore(store: &dyn Reads, revoked_epoch: u64) -> Self {
-        let mut by_client = BTreeMap::new();
+        let (mut by_client, mut counts) = (BTreeMap::new(), BTreeMap::new());
         store.scan(keys::HOME_POINTER, &mut |_, value| {
             if let Ok(pointer) = log::HomePointer::decode(value) {
+                *counts.entry(pointer.home.clone()).or_default() += 1;
                 by_client.insert(pointer.client_id.clone(), pointer);
             }
         });
         HomePointers {
             by_client,
+            counts,
             revoked_epoch,
         }
     }
@@ -52,6 +56,15 @@ impl ShardState {
             .map(|(_, pointer)| pointer)
     }
 
+    /// Whether a pointer leads to the shard `home`.
+    #[must_use]
+    pub fn points_to(&self, home: &str) -> bool {
+        self.pointers
+            .counts
+            .get(home)
+            .is_some_and(|count| *count > 0)
+    }
+
     /// See [`log::RevokePointers`].
     #[must_use]
     pub fn revoked_pointer_epoch(&self) -> u64 {
@@ -61,7 +74,7 @@ impl ShardState {
     /// Whether the client has a session here, or a will that is not confirmed yet.
     #[must_use]
     pub fn is_home_of(&self, client_id: &str) -> bool {
-        self.sessions.get(client_id).is_some() || self.sessions.has_leaving_will(client_id)
+        self.has_session(client_id) || self.sessions.has_leaving_will(client_id)
     }
 
     pub(super) fn open_session(
@@ -102,7 +115,10 @@ impl ShardState {
             .pointers
             .by_client
             .entry(new.client_id.clone())
-            .or_insert(new);
+            .or_insert_with(|| {
+                *self.pointers.counts.entry(new.home.clone()).or_default() += 1;
+                new
+            });
         pointer.epoch = self.next_epoch;
         let key = keys::named(keys::HOME_POINTER, &pointer.client_id);
         writes.put(&key, &pointer.encode_to_vec());
@@ -123,6 +139,10 @@ impl ShardState {
         for pointer in &delete.pointers {
             if self.home_pointer(&pointer.client_id) == Some(pointer) {
                 self.pointers.by_client.remove(&pointer.client_id);
+                self.pointers
+                    .counts
+                    .entry(pointer.home.clone())
+                    .and_modify(|count| *count -= 1);
                 writes.delete(&keys::named(keys::HOME_POINTER, &pointer.client_id));
             }
         }

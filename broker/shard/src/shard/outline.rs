@@ -2,7 +2,7 @@
 //!
 //! `leader ─► report ─► **outline** ─► routing on the other nodes`. An outline has the settings,
 //! the revision of the fences, the ends of the event log, and the progress of moving regions. It
-//! has no devices, retained messages, sessions, exactly-once ids or history.
+//! has no devices, retained messages, exactly-once ids or history. Its sessions are an `excerpt`.
 
 use prost::Message as _;
 

@@ -45,6 +45,7 @@ fn effects() -> ShardEffects {
         shard: ShardIndex(0),
         tail: Arc::new(EventTail::new(Arc::default())),
         relayed: Arc::default(),
+        excerpt: Arc::default(),
         dispatch: Arc::clone(&dispatch),
         registry: Arc::clone(&registry),
         routes: SessionRoutes {

@@ -112,6 +112,24 @@ impl ShardMap {
         }
     }
 
+    /// Whether all new messages for `filter` are in `shard`, also after the moves that have begun.
+    pub(crate) fn is_only_in(&self, filter: &str, shard: ShardIndex) -> bool {
+        let mut levels = without_protobuf(filter).splitn(4, '/');
+        let name = levels
+            .next()
+            .filter(|root| self.is_root(root))
+            .and_then(|_| levels.next());
+        let device = levels.next().unwrap_or_default();
+        name.and_then(|name| self.region(name, device, |_| true))
+            .is_some_and(|region| {
+                let mut parts = self.regions.iter().filter(|part| part.name == region.name);
+                match device {
+                    "#" | "+" => parts.all(|part| part.shard == shard),
+                    _ => region.shard == shard,
+                }
+            })
+    }
+
     /// The home shard of a client's new session: the shard of its region, if the client id names
     /// one.
     #[must_use]

@@ -1,0 +1,178 @@
+//! Reads any session of a shard, also one that the excerpt of this node lacks.
+//!
+//! `HTTP API, commands, removal ─► **session reads** ─► a replica`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meridian_proto::cluster::v1;
+use meridian_shard::{Offset, StoredSession};
+use prost::Message as _;
+
+use super::{Question, Respondent, Shard, Shards, Unanswered};
+
+/// An answer ends with the session that reaches this size.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct SummariesQuestion;
+
+impl Question for SummariesQuestion {
+    const NAME: &'static str = "session_summaries";
+    type Query = v1::SessionSummariesQuery;
+    type Answer = v1::SessionSummaries;
+
+    async fn answer(
+        &self,
+        _: &Shards,
+        shard: &Shard,
+        query: Self::Query,
+    ) -> Result<Self::Answer, String> {
+        let (mut answer, mut bytes) = (v1::SessionSummaries::default(), 0);
+        for client_id in &query.client_ids {
+            answer.looked_at += 1;
+            if let Some(session) = shard.answering_replica()?.session(client_id) {
+                let summary = summarize(session, query.correlation_data.as_deref());
+                bytes += summary.encoded_len();
+                answer.sessions.push(summary);
+            }
+            if bytes >= ANSWER_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(answer)
+    }
+}
+
+fn summarize(session: &StoredSession, correlation_data: Option<&[u8]>) -> v1::SessionSummary {
+    let places = correlation_data.into_iter().flat_map(|wanted| {
+        session.queue.iter().filter_map(move |(seq, entry)| {
+            let message = entry.queued.as_ref()?.message.as_ref()?;
+            (message.correlation_data.as_deref()? == wanted).then_some(*seq)
+        })
+    });
+    v1::SessionSummary {
+        client_id: session.record.client_id.clone(),
+        heading: Some(session.heading()),
+        filters: session
+            .subscriptions()
+            .map(|it| it.filter.clone())
+            .collect(),
+        queued_messages: session.queue_len(),
+        queued_bytes: session.queue_size(),
+        oldest_queued_ms: session.oldest_queued_ms(),
+        lost_count: session.record.lost_count,
+        unsent_from: session.record.unsent_from,
+        places: places.collect(),
+    }
+}
+
+pub(super) struct LogReadersQuestion;
+
+impl Question for LogReadersQuestion {
+    const NAME: &'static str = "log_readers";
+    type Query = v1::LogReadersQuery;
+    type Answer = v1::LogReaders;
+
+    async fn answer(
+        &self,
+        _: &Shards,
+        shard: &Shard,
+        query: Self::Query,
+    ) -> Result<Self::Answer, String> {
+        let (mut answer, mut bytes) = (v1::LogReaders::default(), 0);
+        for session in shard.answering_replica()?.log_readers() {
+            let oldest = session.oldest_offset(&shard.name).map(|offset| offset.0);
+            answer.oldest_offset = oldest.into_iter().chain(answer.oldest_offset).min();
+            let (client_id, owner) = (&session.record.client_id, &session.record.owner);
+            let lags = session
+                .oldest_queued_ms()
+                .is_some_and(|it| Some(it) <= query.upto_ms);
+            if lags && *client_id > query.after && bytes < ANSWER_BYTES_MAX {
+                bytes += client_id.len() + owner.len();
+                answer.lagging.insert(client_id.clone(), owner.clone());
+            }
+        }
+        Ok(answer)
+    }
+}
+
+impl Shards {
+    /// The sessions that these clients have in `home`, each with the places of its copies that have
+    /// the `correlation_data`.
+    ///
+    /// # Errors
+    /// [`Unanswered`].
+    pub async fn session_summaries(
+        &self,
+        home: &Shard,
+        mut client_ids: &[String],
+        correlation_data: Option<&str>,
+    ) -> Result<Vec<v1::SessionSummary>, Unanswered> {
+        let mut found = Vec::new();
+        while !client_ids.is_empty() {
+            let query = v1::SessionSummariesQuery {
+                client_ids: client_ids.to_vec(),
+                correlation_data: correlation_data.map(|data| Bytes::from(data.to_owned())),
+            };
+            let page = self
+                .ask(home, &SummariesQuestion, query, Respondent::Replica)
+                .await?;
+            found.extend(page.sessions);
+            client_ids = client_ids
+                .get(page.looked_at as usize..)
+                .unwrap_or_default();
+        }
+        Ok(found)
+    }
+
+    /// The owners of the sessions that wait for an event of `upto_ms` or earlier, by client id.
+    ///
+    /// # Errors
+    /// [`Unanswered`].
+    pub async fn lagging_sessions(
+        &self,
+        upto_ms: i64,
+    ) -> Result<BTreeMap<String, String>, Unanswered> {
+        let mut found = BTreeMap::new();
+        for home in self.iter() {
+            let mut next = self.may_have_sessions(home).then(String::new);
+            while let Some(after) = next {
+                let query = v1::LogReadersQuery {
+                    after,
+                    upto_ms: Some(upto_ms),
+                };
+                let page = self
+                    .ask(home, &LogReadersQuestion, query, Respondent::Replica)
+                    .await?;
+                next = page.lagging.keys().next_back().cloned();
+                found.extend(page.lagging);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The oldest event of `source` that a session of any shard has yet to get.
+    ///
+    /// # Errors
+    /// [`Unanswered`].
+    pub async fn oldest_awaited(&self, source: &Shard) -> Result<Option<Offset>, Unanswered> {
+        let mut offsets = Vec::new();
+        if self.may_have_sessions(source) {
+            let query = v1::LogReadersQuery::default();
+            let own = self
+                .ask(source, &LogReadersQuestion, query, Respondent::Replica)
+                .await?;
+            offsets.extend(own.oldest_offset.map(Offset));
+        }
+        for state in self.iter().filter_map(Shard::home_state) {
+            offsets.extend(
+                state
+                    .log_readers()
+                    .filter_map(|it| it.oldest_offset(&source.name))
+                    .min(),
+            );
+            offsets.extend(state.orphans().oldest_offset(&source.name));
+        }
+        Ok(offsets.into_iter().min())
+    }
+}
