@@ -20,6 +20,8 @@ CLIENTS_MAX = 200
 SAMPLE = 30
 # Time for the elections after the loss of two nodes.
 ELECTION_S = 8
+# Time for the log to learn that the last devices have disconnected.
+CLOSE_S = 2
 
 
 def settings(regions: int) -> str:
@@ -77,7 +79,9 @@ def measure(servers: Servers, regions: int, count: int) -> list[str] | None:
         if failed := count - sum(clients.map(begin, range(count))):
             print(f"{failed} devices could not subscribe", file=sys.stderr)
             return None
-        stored = sum(it["sessions"] for node in range(nodes) for it in shards_of(servers, node))
+        time.sleep(CLOSE_S)
+        # Each session has one subscription, which only the nodes that hold the session know.
+        stored = int(servers.metric("meridian_subscriptions"))
         left, down = kill_majority(servers)
         others = [region for region in range(regions) if f"bench-{region}" not in down]
         sample = list(itertools.product(others, range(min(SAMPLE, count // regions))))

@@ -42,7 +42,7 @@ const ROLES: [[Copies; 5]; 5] = {
 const NEW_REGIONS: [&str; 9] = [
     "eu", "once", "twice", "x", "group", "mortal", "eu#8", "once#8", "group#8",
 ];
-/// The same in light runs, which have no regions of sessions. `mortal` has the topics of the wills.
+/// The same in light runs, where no client id names a region. `mortal` has the topics of the wills.
 const LIGHT_REGIONS: [&str; 8] = ["eu", "us", "once", "twice", "x", "mortal", "eu#8", "once#8"];
 /// New regions without devices, sessions and retained messages: their shards can be removed.
 const REMOVABLE: [&str; 2] = ["once", "twice"];
@@ -59,7 +59,8 @@ pub enum Scenario {
     Full,
     /// Five nodes, of which three vote in a group. Their roles change, and replicas move.
     Light,
-    /// Three full nodes that disagree on the region of each client, differently after each start.
+    /// Nodes that disagree on the region of each client, differently after each start. Even seeds
+    /// have three full nodes, and odd ones the nodes of a light run.
     Homes,
 }
 
@@ -77,6 +78,8 @@ pub struct Layout {
     pub(crate) new_regions: Vec<&'static str>,
     /// One of the new regions, if it loses its shard again.
     pub(crate) removed_region: Option<&'static str>,
+    /// The regions that the nodes give to their clients.
+    pub(crate) session_regions: &'static [&'static str],
 }
 
 impl Layout {
@@ -113,6 +116,7 @@ impl Layout {
                 client_region: Some(client_region),
                 ..sharding(first)
             },
+            session_regions: &[],
             removed_region: removed_region(sim, &new_regions),
             new_regions,
         }
@@ -126,6 +130,7 @@ impl Layout {
             ids: THREE_NODES,
             roles: BTreeMap::new(),
             sharding: sharding(&[region]),
+            session_regions: &[],
             removed_region: None,
             new_regions: Vec::new(),
         }
@@ -139,6 +144,7 @@ impl Layout {
             ids: FIVE_NODES,
             roles: FIVE_NODES.iter().map(|id| (*id, Copies::Share)).collect(),
             sharding: sharding(regions),
+            session_regions: &[],
             removed_region: None,
             new_regions: Vec::new(),
         }
@@ -152,8 +158,15 @@ impl Layout {
     }
 
     fn homes(sim: &Sim) -> Self {
+        if sim.seed % 2 == 1 {
+            let mut layout = Self::light(sim, None);
+            layout.session_regions = &["once", "eu"];
+            layout.removed_region.take_if(|region| *region == "once");
+            return layout;
+        }
         let mut layout = Self::full(sim, THREE_NODES);
         layout.scenario = Scenario::Homes;
+        layout.session_regions = &["north", "eu"];
         layout.sharding.client_region = None;
         layout.sharding.regions.push("north".to_owned());
         layout
@@ -161,11 +174,9 @@ impl Layout {
 
     /// The region that a node gives all its clients in its run `boot`, if it places their sessions.
     pub(crate) fn region_of_clients(&self, node: u64, boot: u64) -> Option<&'static str> {
-        match (self.scenario, (node + boot) % 3) {
-            (Scenario::Homes, 0) => Some("north"),
-            (Scenario::Homes, 1) => Some("eu"),
-            _ => None,
-        }
+        self.session_regions
+            .get(((node + boot) % 3) as usize)
+            .copied()
     }
 
     fn light(sim: &Sim, provoked: Option<Defect>) -> Self {
@@ -183,6 +194,7 @@ impl Layout {
             ids: FIVE_NODES,
             roles: FIVE_NODES.iter().copied().zip(roles).collect(),
             sharding,
+            session_regions: &[],
             removed_region: removed_region(sim, &new_regions),
             new_regions,
         }

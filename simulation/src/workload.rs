@@ -168,7 +168,13 @@ fn start_subscribers(environment: &Environment) {
         ("comes-1", &["$share/mixed/t/#"], QoS::AtLeastOnce, false),
         ("comes-2", &["$share/mixed/t/#"], QoS::AtLeastOnce, false),
     ];
-    for (name, filters, qos, persistent) in subscribers {
+    // Only the nodes with its home shard have such a session while it is offline, until a split.
+    let local = ["local-1", "local-2", "local-3"]
+        .map(|name| (name, &["t/once/#"][..], QoS::AtLeastOnce, true));
+    let local = local
+        .into_iter()
+        .filter(|_| environment.cluster.layout.session_regions.contains(&"once"));
+    for (name, filters, qos, persistent) in subscribers.into_iter().chain(local) {
         let subscriber = Subscriber {
             name: name.to_owned(),
             filters: strings(filters),

@@ -16,7 +16,7 @@ const SEEDS: Range<u64> = 0..20;
 /// The same for light runs, and `MERIDIAN_LIGHT_SEEDS`. Each set of roles has one of them.
 const LIGHT_SEEDS: Range<u64> = 0..5;
 /// The same for sessions in the shards of regions, and `MERIDIAN_HOMES_SEEDS`.
-const HOMES_SEEDS: Range<u64> = 0..3;
+const HOMES_SEEDS: Range<u64> = 0..4;
 /// No further seed is begun when so many have failed.
 const FAILED_MAX: usize = 5;
 

@@ -27,7 +27,7 @@ standby: false
 firstNumber: 1
 
 # Sections of meridian.toml, for example:
-#   sharding: { regions: [us-east, us-west] }
+#   sharding: { regions: [us-east, us-west], sessions_by_region: true }
 #   geo: { min_distance: 20m }
 # They win over those of the chart. A change restarts the nodes one by one.
 config: {}

@@ -172,7 +172,7 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
     }
     let mut homes = Vec::new();
     for shard in node.shards.iter() {
-        let Some(state) = shard.replica() else {
+        let Some(state) = shard.home_state() else {
             continue;
         };
         for run in state.connected_runs() {

@@ -2,7 +2,7 @@
 //!
 //! Numbers are those of this node since its start. `heap` is the memory of the process; `store`
 //! counts all messages of the cluster that are retained or queued for sessions. `clients/expired`
-//! and `shared_subscriptions` count all sessions of the cluster. `clients/active`,
+//! counts the sessions of the replicas here, and `shared_subscriptions` all. `clients/active`,
 //! `clients/inactive` and `messages/stored` are mosquitto's earlier names of `clients/connected`,
 //! `clients/disconnected` and `store/messages/count`, which it publishes too. The numbers of a
 //! shard without a replica here are those of its leader's last report.
