@@ -238,7 +238,10 @@ impl ShardEffects {
     }
 
     /// Ends the subscriptions of a session, and deletes its exactly-once ids.
-    fn session_ended(&self, client_id: &str, epoch: SessionEpoch) {
+    fn session_ended(&self, client_id: &str, epoch: SessionEpoch, expired: bool) {
+        if expired {
+            self.dispatch.counters.session_expired();
+        }
         self.registry
             .ended(client_id, epoch, &self.dispatch.subscriptions);
         self.follow_up(FollowUp::Forget {
@@ -293,12 +296,7 @@ impl ShardEffects {
                 client_id,
                 epoch,
                 expired,
-            } => {
-                if *expired {
-                    self.dispatch.counters.session_expired();
-                }
-                self.session_ended(client_id, *epoch);
-            }
+            } => self.session_ended(client_id, *epoch, *expired),
             Effect::SessionLeft { client_id, epoch } => {
                 (self.registry).ended(client_id, *epoch, &self.dispatch.subscriptions)
             }

@@ -99,10 +99,7 @@ impl ShardContext {
         let core = Core::new(name, self);
         let machine = self.machine(&core, effects(&core));
         let (group, reader) = match init {
-            Some(init) => {
-                let opening = backend.open(name, init, machine.clone(), &self.transport);
-                opening.await?
-            }
+            Some(init) => (backend.open(name, init, machine.clone(), &self.transport)).await?,
             None => {
                 machine.usage.begin_without_replica(&core.state);
                 backend.open_vacant(name).await?

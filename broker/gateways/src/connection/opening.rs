@@ -51,9 +51,7 @@ pub(super) async fn open(
     let shard = broker.shards.get(home);
     let longest_s = broker.session_limits.session_expiry_max_s;
     let expiry_s = connect.expiry_s().min(longest_s);
-    let known = shard
-        .session_heading(client_id)
-        .map(|session| session.is_persistent);
+    let known = shard.session_heading(client_id).map(|it| it.is_persistent);
     let is_new = known != Some(true) && known_handle.is_none_or(|handle| !handle.is_persistent());
     if expiry_s > 0 && is_new && !has_room(broker, user) {
         return Err(ReasonCode::QuotaExceeded);

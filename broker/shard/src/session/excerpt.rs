@@ -108,7 +108,7 @@ impl StoredSessions {
         let Some((client_id, kind)) = classify(&row.key) else {
             return;
         };
-        // As a slice, so that no message keeps its whole page in memory.
+        // A slice is decoded by copying, so no message keeps its whole page in memory.
         let value = match &row.content {
             Some(Content::Value(value)) => Some(&value[..]),
             Some(Content::Heading(_)) | None => None,
