@@ -59,7 +59,7 @@ def run(clients, is_done):
     """Serves the clients. The first one gets its messages before the others."""
     deadline = time.monotonic() + 60
     while not is_done():
-        assert time.monotonic() < deadline, [len(client.got) for client in clients]
+        assert time.monotonic() < deadline, [(it.name, len(it.got)) for it in clients]
         ready = select.select([client.mqtt.socket() for client in clients], [], [], 0.05)[0]
         for client in clients:
             if client.mqtt.socket() in ready:
@@ -209,8 +209,7 @@ def test_the_events_of_other_regions_go_on_while_a_shard_has_no_replica_in_reach
     with light_cluster(tmp_path, ["share"] * 2, ["a", "b"], 1, LIMITS) as (first, second):
         for name, voter in ("meta", 1), ("default-0", 1), ("a", 1), ("b", 2):
             until(lambda name=name, voter=voter: move(first, name, voter))
-        until(lambda: "b" not in groups_of(first, 1)
-              and not get(first, "nodes")["data"][0]["replicas_dropping"])
+        until(lambda: "Deleted the replica" in (first.folder / "log").read_text())
         Client(first, "office", "gps/+/+/note").leave()
         for start in range(0, 200, 50):
             publish(first, notes("ba"[start // 50 % 2], range(start, start + 50)))

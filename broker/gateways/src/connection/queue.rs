@@ -174,19 +174,22 @@ impl QueueProgress {
             return false;
         }
         let now = runtime::now();
-        let next = link
-            .logged
-            .filter(|_| self.events.poll(now))
-            .and_then(|logged| {
-                let state = scope.broker.shards.get(link.home).home_state()?;
-                take_entries(&state, &link.handle, logged.connection_epoch, self.high)
-            });
+        if !self.events.poll(now) {
+            return false;
+        }
+        let next = link.logged.and_then(|logged| {
+            let state = scope.broker.shards.get(link.home).home_state()?;
+            take_entries(&state, &link.handle, logged.connection_epoch, self.high)
+        });
         let Some(NextEntries {
             entries,
             is_held,
             lost,
         }) = next
         else {
+            // A session without a queue may be woken, too. Its replays and its retained messages
+            // must not wait for entries that never come.
+            self.more = link.handle.is_persistent();
             return false;
         };
         self.more = entries.len() == PAGE_MAX;
