@@ -136,7 +136,11 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
             true => (MessagePace::AtOnce, None),
             false => (MessagePace::Bundled { interval_ms }, rule.quiet.as_ref()),
         };
-        let is_crowded = CRITICAL && has_news && is_crowded(facts.pending);
+        // It takes long to measure the pending alerts, and seldom makes a difference.
+        let rooms = |is_crowded| {
+            [&self.first, &self.escalated].map(|queue| queue.room(pace, is_crowded, now_ms))
+        };
+        let is_crowded = has_news && rooms(true) != rooms(false) && is_crowded(facts.pending);
         // Each new alert may make an earlier one escalate.
         let further_room = self.escalated.room(pace, is_crowded, now_ms);
         self.take(

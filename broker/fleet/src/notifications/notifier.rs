@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::{BoxFuture, poll_immediate};
 use meridian_auth::Scope;
 use meridian_base::runtime::{self, wall_ms};
 use meridian_cluster::duty::{Duty, Lead, LeadError};
 use meridian_cluster::table::{Records, TableRecord, delete_entry};
 use meridian_node::node::Node;
+use meridian_raft::long_work;
 use meridian_shard::MetaState;
 
 use super::backlog::{BundledBacklog, CriticalBacklog};
@@ -27,6 +28,12 @@ use super::sending::{POLL_INTERVAL, advance, is_switched_on};
 use super::survey::{NotifierState, NotifierWork};
 use super::transport::RuleTransport;
 use crate::saved::{SavedKind as _, SavedSettings};
+
+/// After it has worked for so long, the notifier pauses for as long as it has worked. Its steps
+/// hold a thread that serves connections, and lock the state of the meta group.
+const PAUSE_INTERVAL: Duration = Duration::from_millis(2);
+
+type RunningWork<'a> = BTreeMap<NotifierWork, BoxFuture<'a, Result<(), NotifierError>>>;
 
 /// Runs the notifier until the node stops.
 pub fn start(node: &Arc<Node>, transport: Arc<impl RuleTransport>) {
@@ -57,7 +64,7 @@ impl<T> Notifier<T> {
     fn survey(&mut self) -> Vec<NotifierWork> {
         let state = NotifierState::read(&self.node);
         self.problems.replace(state.failing_ids());
-        state.work(wall_ms())
+        long_work(state.work_bytes(), || state.work(wall_ms()))
     }
 }
 
@@ -83,24 +90,17 @@ impl<T: RuleTransport> Duty for Notifier<T> {
                 let entry = running.entry(work.clone());
                 entry.or_insert_with(|| perform(&node, &*transport, lead, work).boxed());
             }
-            let finish = std::future::poll_fn(|context| {
-                running.retain(|_, work| {
-                    let Poll::Ready(done) = work.poll_unpin(context) else {
-                        return true;
-                    };
-                    // The runner of the duty logs only the last failure.
-                    if let Some(error) = done.err().and_then(|error| failure.replace(error)) {
-                        tracing::info!(%error, "A rule for alerts continues later");
-                    }
-                    false
-                });
-                match running.is_empty() {
-                    true => Poll::Ready(()),
-                    false => Poll::Pending,
+            let mut next_survey = std::pin::pin!(runtime::sleep(Self::INTERVAL));
+            loop {
+                let has_paused = poll_each(&mut running, &mut failure).await;
+                if running.is_empty() {
+                    return failure.map_or(Ok(()), Err);
+                } else if poll_immediate(&mut next_survey).await.is_some() {
+                    break;
+                } else if !has_paused {
+                    // Each piece of work and the timer wake this task.
+                    futures::pending!();
                 }
-            });
-            if runtime::timeout(Self::INTERVAL, finish).await.is_ok() {
-                return failure.map_or(Ok(()), Err);
             }
         }
     }
@@ -108,6 +108,28 @@ impl<T: RuleTransport> Duty for Notifier<T> {
     fn stand_by(&mut self) {
         self.problems.replace(Vec::new());
     }
+}
+
+/// Polls each piece of work once. Returns whether it has paused, and so may have missed a wake-up.
+async fn poll_each(running: &mut RunningWork<'_>, failure: &mut Option<NotifierError>) -> bool {
+    let (mut begun, mut has_paused) = (runtime::now(), false);
+    for (name, mut work) in std::mem::take(running) {
+        match poll_immediate(&mut work).await {
+            None => _ = running.insert(name, work),
+            // The runner of the duty logs only the last failure.
+            Some(done) => {
+                if let Some(error) = done.err().and_then(|error| failure.replace(error)) {
+                    tracing::info!(%error, "A rule for alerts continues later");
+                }
+            }
+        }
+        let worked = runtime::since(begun);
+        if worked >= PAUSE_INTERVAL {
+            runtime::sleep(worked).await;
+            (begun, has_paused) = (runtime::now(), true);
+        }
+    }
+    has_paused
 }
 
 async fn perform(

@@ -14,6 +14,8 @@ use super::summary::AlertSummary;
 
 /// Size of all pending alerts. Further ones wait in the event logs.
 pub(super) const PENDING_BYTES_MAX: usize = 2 << 20;
+/// The usual size of a pending alert.
+pub(super) const ALERT_BYTES: usize = 256;
 
 /// The place of an alert in the log of its shard. The time comes first, because a cluster that was
 /// restored from a backup uses offsets again.

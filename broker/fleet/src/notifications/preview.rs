@@ -13,6 +13,7 @@ use meridian_queries::device_list::DeviceSelection;
 use meridian_queries::history::{
     self, EventOrder, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange,
 };
+use meridian_raft::long_work;
 use meridian_shard::history::DAY_MS;
 use meridian_shard::log;
 use serde::Serialize;
@@ -136,16 +137,19 @@ async fn count_vehicles(
         after: String::new(),
         count: usize::MAX,
     };
-    for KeyedVehicle { key, vehicle } in read::list(node, scope, all).await? {
-        let known = KnownVehicle {
-            region: vehicle.region.clone().unwrap_or_default(),
-            device: device_name(&key).to_owned(),
-            name: vehicle.name.clone(),
-            plate: None,
-            group: vehicle.group.clone(),
-        };
-        matches.insert(key, choice.has(&known));
-    }
+    let described = read::list(node, scope, all).await?;
+    long_work(described.len() * rule.compared_bytes(), || {
+        for KeyedVehicle { key, vehicle } in described {
+            let known = KnownVehicle {
+                region: vehicle.region.clone().unwrap_or_default(),
+                device: device_name(&key).to_owned(),
+                name: vehicle.name.clone(),
+                plate: None,
+                group: vehicle.group.clone(),
+            };
+            matches.insert(key, choice.has(&known));
+        }
+    });
     let visit = |key: String, device: DeviceView| {
         let known = known_vehicle(&node.cluster.meta.lock(), &device.region, device_name(&key));
         matches.insert(key, choice.has(&known));

@@ -163,6 +163,20 @@ impl AlertRule {
         }
     }
 
+    /// The size of the texts with which [`AlertRule::selects`] may compare an alert.
+    pub(super) fn compared_bytes(&self) -> usize {
+        let lists = [
+            &self.types,
+            &self.regions,
+            &self.fences,
+            &self.reasons,
+            &self.except_reasons,
+            &self.groups,
+            &self.devices,
+        ];
+        lists.into_iter().flatten().map(|text| text.len() + 1).sum()
+    }
+
     /// `alert` has its severity, and the vehicle of its time.
     pub(super) fn selects(&self, alert: &Alert) -> bool {
         let is_its = |severity: &AlertSeverity| severity.as_str() == alert.severity();

@@ -11,11 +11,12 @@ use meridian_base::runtime;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
 use meridian_queries::covered::FenceAudience;
+use meridian_raft::long_work;
 use meridian_sinks::{
     Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
 
-use super::pending::{AlertPlace, PENDING_BYTES_MAX, PendingAlert, PendingBatch};
+use super::pending::{ALERT_BYTES, AlertPlace, PENDING_BYTES_MAX, PendingAlert, PendingBatch};
 use super::rule::AlertRule;
 use super::sending::POLL_INTERVAL;
 use super::summary::AlertSummary;
@@ -59,7 +60,13 @@ impl NotificationSink {
         }
         let places = PlaceFences::read(&self.node);
         let select = |record| self.select_in(record, &rules, &places);
-        batch.iter().filter_map(select).flatten().collect()
+        let bytes: usize = rules
+            .iter()
+            .map(|rule| rule.settings.compared_bytes())
+            .sum();
+        long_work(batch.len() * bytes, || {
+            batch.iter().filter_map(select).flatten().collect()
+        })
     }
 
     /// A correction is news for the rules that select only the right alert, and a withdrawal for
@@ -112,8 +119,15 @@ impl NotificationSink {
     async fn store(&mut self, batch: &PendingBatch) -> Result<(), SinkError> {
         let table = self.node.table::<PendingBatch>(Scope::cluster());
         let begun = runtime::now();
+        let stored_bytes = || -> usize {
+            let all = table.list();
+            let alerts: usize = all.iter().map(|one| one.alerts.len()).sum();
+            long_work(alerts * ALERT_BYTES, || {
+                all.iter().map(|one| one.bytes()).sum()
+            })
+        };
         // After a failure, the pipeline would pause for longer and then send single events.
-        while table.list().iter().map(|one| one.bytes()).sum::<usize>() > PENDING_BYTES_MAX {
+        while stored_bytes() > PENDING_BYTES_MAX {
             if runtime::since(begun) >= ROOM_TIMEOUT {
                 return Err(SinkError::Retry(
                     "the leader of the group meta does not keep up with the notifications: look \

@@ -9,7 +9,7 @@ use meridian_node::node::Node;
 
 use super::backlog::{BacklogFacts, BundledBacklog, CriticalBacklog, RuleBacklog};
 use super::page::PageMessages;
-use super::pending::{PendingBatch, in_order};
+use super::pending::{ALERT_BYTES, PendingBatch, in_order};
 use super::rule::AlertRule;
 use super::sending::is_switched_on;
 use crate::saved::SavedSettings;
@@ -75,6 +75,12 @@ impl NotifierState {
             batches: records.list(),
             deletions,
         }
+    }
+
+    /// Estimates the bytes that [`NotifierState::work`] reads.
+    pub(super) fn work_bytes(&self) -> usize {
+        let alerts: usize = self.batches.iter().map(|batch| batch.alerts.len()).sum();
+        alerts * self.rules.len() * ALERT_BYTES
     }
 
     pub(super) fn work(&self, now_ms: i64) -> Vec<NotifierWork> {

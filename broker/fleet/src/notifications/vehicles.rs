@@ -1,5 +1,7 @@
 //! The vehicles that a rule or a report is about.
 
+use std::borrow::Cow;
+
 use meridian_geo_engine::glob_matches;
 use meridian_proto::v1::Alert;
 use meridian_shard::MetaState;
@@ -52,21 +54,32 @@ pub struct VehicleChoice<'a> {
 impl VehicleChoice<'_> {
     /// Whether the vehicle meets all conditions.
     pub fn has(&self, vehicle: &KnownVehicle) -> bool {
+        let device = lowercase(&vehicle.device);
+        let [name, group] =
+            [&vehicle.name, &vehicle.group].map(|text| text.as_deref().map(lowercase));
         let is_named = |pattern: &String| {
-            let pattern = pattern.to_lowercase();
-            let matches = |name: &str| glob_matches(&pattern, &name.to_lowercase());
-            let with_region = || format!("{}/{}", vehicle.region, vehicle.device);
-            matches(&vehicle.device)
-                || vehicle.name.as_deref().is_some_and(matches)
+            let pattern = lowercase(pattern);
+            let matches = |name: &str| glob_matches(&pattern, name);
+            let with_region = || format!("{}/{device}", lowercase(&vehicle.region));
+            matches(&device)
+                || name.as_deref().is_some_and(matches)
                 || (pattern.contains('/') && matches(&with_region()))
         };
-        let is_in = |group: &String| {
-            let own = vehicle.group.as_ref();
-            own.is_some_and(|own| own.to_lowercase() == group.to_lowercase())
-        };
+        let is_in = |listed: &String| group.as_ref().is_some_and(|own| *own == lowercase(listed));
         is_allowed(self.regions, Some(&vehicle.region))
             && (self.groups.is_empty() || self.groups.iter().any(is_in))
             && (self.devices.is_empty() || self.devices.iter().any(is_named))
+    }
+}
+
+/// Copies a text only if it may change, because each alert meets thousands of patterns.
+fn lowercase(text: &str) -> Cow<'_, str> {
+    match text
+        .bytes()
+        .all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
+    {
+        true => text.into(),
+        false => text.to_lowercase().into(),
     }
 }
 
