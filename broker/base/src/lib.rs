@@ -9,6 +9,7 @@ pub mod counters;
 pub mod cpu;
 pub mod descriptors;
 pub mod device_rates;
+pub mod free_pages;
 pub mod limit_log;
 pub mod log_pace;
 pub mod log_queue;

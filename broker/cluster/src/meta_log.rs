@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_base::clock::LeaderClock;
+use meridian_base::free_pages;
 use meridian_base::runtime;
 use meridian_core::call::CallError;
 use meridian_core::peers::Peers;
@@ -351,7 +352,12 @@ impl MetaLog {
     /// The bytes of an entry, with the present time.
     fn stamped(&self, mut entry: log::MetaEntry) -> Bytes {
         entry.proposed_at_ms = self.clock.lock().stamp();
-        long_copy(entry.encoded_len(), move || entry.encode_to_vec().into())
+        long_copy(entry.encoded_len(), move || {
+            let command = entry.encode_to_vec();
+            drop(entry);
+            free_pages::release_after(command.len());
+            command.into()
+        })
     }
 
     async fn propose(&self, command: Bytes) -> Result<MetaReply, CommandRefusal> {

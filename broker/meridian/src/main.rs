@@ -14,6 +14,35 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[used]
 static ALLOCATOR_OPTIONS: &[u8; 48] = b"background_thread:true,max_background_threads:1\0";
 
+/// Lets jemalloc give back the free pages of all its arenas, for which the number 4096 stands.
+#[cfg(target_os = "linux")]
+#[allow(
+    unsafe_code,
+    reason = "only the C interface of jemalloc has this command"
+)]
+fn release_free_pages() {
+    use std::ffi::{c_char, c_int, c_void};
+    use std::ptr::null_mut;
+
+    unsafe extern "C" {
+        fn mallctl(
+            name: *const c_char,
+            old: *mut c_void,
+            old_bytes: *mut usize,
+            new: *mut c_void,
+            new_bytes: usize,
+        ) -> c_int;
+    }
+    let name = c"arena.4096.purge".as_ptr();
+    // SAFETY: the name is a C string, and this command neither reads nor writes a value.
+    let code = unsafe { mallctl(name, null_mut(), null_mut(), null_mut(), 0) };
+    if code != 0 {
+        tracing::warn!(code, "The allocator has kept its free pages");
+    }
+}
+
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    meridian_base::free_pages::release_with(release_free_pages);
     meridian::cli::run()
 }

@@ -23,11 +23,8 @@ const ROWS_BYTES_MAX: usize = 120 << 20;
 /// Reads a file, and takes room for its rows until the share is dropped.
 pub(crate) async fn read(body: Body, scope: &Scope) -> Result<(Bytes, BodyShare), HttpProblem> {
     let file = read_body(body, FILE_BYTES_MAX).await?;
-    let lines = || {
-        file.iter()
-            .filter(|byte| matches!(byte, b'\n' | b'\r'))
-            .count()
-    };
+    let count = |end: u8| file.iter().filter(|byte| **byte == end).count();
+    let lines = || count(b'\n').max(count(b'\r'));
     let share = charge(
         scope,
         match file.starts_with(b"PK\x03\x04") {

@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
+use meridian_base::free_pages;
 use meridian_geo_engine::Fence;
 use meridian_raft::{Attachment, long_copy, long_work};
 use meridian_shard::log::command::Body;
@@ -75,6 +76,7 @@ impl FenceAttachments {
 
 /// The entry with a change, without the time that each leader adds.
 fn attachment(change: Vec<u8>) -> Attachment {
+    free_pages::release_after(change.len());
     let attached = log::AttachedFences {
         id: Attachment::id_of(&change),
         change: change.into(),
