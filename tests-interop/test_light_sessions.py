@@ -15,8 +15,9 @@ from light_fleet import configure_cluster
 from test_light_subscribers import Client
 from test_session_regions import ADMIN, PASSWORD, connected, put_user
 
-QUEUED_MAX = 20
-MORE = (f'balance = "off"\n[limits]\nmax_queued = {QUEUED_MAX}\nmax_sessions_per_user = 1\n'
+QUEUED_MAX, SESSIONS_MAX = 20, 12
+MORE = (f'balance = "off"\n[limits]\nmax_queued = {QUEUED_MAX}\n'
+        f'max_sessions_per_user = {SESSIONS_MAX}\n'
         '[auth]\nallow_anonymous = true\n[geo.regions]\n"hel-*" = "hel"\n"osl-*" = "osl"\n')
 
 
@@ -30,7 +31,8 @@ def place(nodes: list[Broker], group: str, number: int) -> None:
     """Moves the only replica of a group to the node with this number."""
     def is_there() -> bool:
         found = [(node["id"], one) for node in get(nodes[0], "nodes")["data"]
-                 for one in node.get("groups") or [] if one["group"] == group]
+                 for one in node.get("groups") or []
+                 if one["group"] == group and one["has_replica"]]
         if not found or any(list(one["voters"]) != [str(number)] for _, one in found):
             call(nodes[0], "POST", f"shards/{group}/move/{3 - number}/{number}")
             return False
@@ -48,7 +50,9 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Broker]]:
             file = node.folder / "meridian.toml"
             text = file.read_text().replace("[sharding]", "[sharding]\nsessions_by_region = true")
             file.write_text(text)
-            node.start()
+            node.launch()
+        for node in started:
+            node.wait_until_ready()
         done(started[0], "POST", "nodes/2/accept")
         for group, number in [("hel", 2), ("osl", 1), ("default-0", 1), ("meta", 1)]:
             place(started, group, number)
@@ -150,10 +154,11 @@ def test_other_regions_go_on_while_one_has_no_majority(nodes: list[Broker]) -> N
 def test_the_quota_and_the_removal_of_a_user_cover_all_sessions(nodes: list[Broker]) -> None:
     done(nodes[0], "PUT", f"users/{ADMIN}", {"password": PASSWORD, "role": "admin"})
     put_user(nodes, "driver")
-    with connected(nodes[1], "hel-own", "driver") as client:
-        client.unsubscribe("cmd/+/hel-own")
-        until(lambda: call(nodes[0], "GET", "clients/hel-own", user=ADMIN)[1].get(
-            "subscriptions") == [])
+    for number in range(SESSIONS_MAX):
+        with connected(nodes[0], f"hel-{number}", "driver") as client:
+            client.unsubscribe(f"cmd/+/hel-{number}")
+    until(lambda: not any(one["connected"] or one["subscriptions"]
+                          for one in get(nodes[0], "clients?search=driver", ADMIN)["data"]))
     with pytest.raises(AssertionError), connected(nodes[0], "osl-own", "driver"):
         pass
     done(nodes[0], "DELETE", "users/driver", user=ADMIN)
