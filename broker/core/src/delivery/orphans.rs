@@ -40,13 +40,14 @@ pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
     loop {
         orphaned.mark_unchanged();
         let homes = subscribed_homes(shards, &dispatch.subscriptions);
-        let groups = groups_with_orphans(&homes, source);
+        let mut groups = groups_with_orphans(&homes, source);
         if groups.is_empty() {
             recalls = Recalls::default();
             let _never_closed = orphaned.changed().await;
             continue;
         }
-        if !knows_members(shards, dispatch, &groups).await {
+        leave_out_blocked(shards, &dispatch.subscriptions, source, &mut groups);
+        if groups.is_empty() || !knows_members(shards, dispatch, &groups).await {
             runtime::sleep(RETRY_DELAY).await;
             continue;
         }
@@ -86,6 +87,27 @@ fn groups_with_orphans(homes: &[&Shard], source: &Shard) -> BTreeSet<String> {
         }
     }
     groups
+}
+
+/// Removes the groups that need a home which is down, so that they do not stop the others. A group
+/// without known members may have one in any home.
+fn leave_out_blocked(
+    shards: &Shards,
+    subscriptions: &Subscriptions,
+    source: &Shard,
+    groups: &mut BTreeSet<String>,
+) {
+    for down in shards
+        .iter()
+        .filter(|it| it.is_down() && shards.may_have_sessions(it))
+    {
+        let orphaned = groups_with_orphans(&[down], source);
+        let is_there = |it: &Arc<Route>| it.session.home.is_some_and(|at| at.shard == down.index);
+        groups.retain(|group| {
+            let members = members_of(subscriptions, group);
+            !(orphaned.contains(group) || members.is_empty() || members.iter().any(is_there))
+        });
+    }
 }
 
 struct Orphan {
@@ -149,7 +171,10 @@ async fn move_orphans(
         };
         (home, reassign)
     });
-    let commit = |(home, reassign)| commit(shards.get(home), reassign);
+    let commit = |(home, reassign)| async move {
+        let home = shards.get(home);
+        home.unless_down(commit(home, reassign)).await == Some(true)
+    };
     let are_added = join_all(additions.map(commit))
         .await
         .into_iter()
