@@ -419,16 +419,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
         return Err(format!("node {id} does not hold its messages back yet"));
     }
     let shards = &local.groups.shards;
-    let lacks_events = |home: &&Shard| {
-        shards.may_have_sessions(home)
-            && (home.home_state()).map_or(Offset(0), |state| state.handed(&region.name)) < end
-    };
-    if let Some(home) = shards.iter().find(lacks_events) {
-        return Err(format!(
-            "the sessions of {} still receive its last messages",
-            home.name
-        ));
-    }
+    check_handed_over(shards, &region.name, end).await?;
     for name in &to {
         let to = shards.named(name);
         let to = to.ok_or_else(|| format!("{name} is starting"))?;
@@ -456,6 +447,20 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     };
     let removed = local.groups.meta.change_here(entry).await;
     removed.map(|_| ()).map_err(|error| error.to_string())
+}
+
+/// An error names a home that lacks events of the shard `name` below `end`.
+async fn check_handed_over(shards: &Shards, name: &str, end: Offset) -> Result<(), String> {
+    for home in shards.iter() {
+        let handed = (home.home_state()).map_or(Offset(0), |state| state.handed(name));
+        if handed < end && shards.may_have_sessions(home) && !shards.needs_no_handover(home).await {
+            return Err(format!(
+                "the sessions of {} still receive its last messages",
+                home.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// An error names a session whose queue refers to events of the shard `name`.

@@ -106,7 +106,7 @@ pub(super) async fn wait_for_sources(shards: &Shards, shard: &Shard, home: &Shar
         };
         // A shard is removed only when all homes have everything.
         let is_over = || [shard, source, home].iter().any(|one| one.is_removed());
-        while !is_handed() && !is_over() {
+        while !is_handed() && !is_over() && !shards.needs_no_handover(home).await {
             runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
     }

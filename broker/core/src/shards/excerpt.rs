@@ -26,6 +26,8 @@ use crate::router::ShardIndex;
 
 /// Maximum wait for an entry to show in the excerpt. An election and a whole excerpt take less.
 const SHOW_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum wait for the present sessions of a shard, where the caller tries again.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The progress of one shard's excerpt on this node, and of those that it gives to other nodes.
 #[derive(Default)]
@@ -149,6 +151,22 @@ impl Shards {
         }
         self.catch_up_with(home, timeout).await
             && runtime::timeout(timeout, home.show_own_commands()).await == Ok(true)
+    }
+
+    /// Whether `home` is the shard of a region, and certainly no session there waits for another
+    /// shard. A leader without its replica may not count it as a home, and then confirms nothing.
+    pub async fn needs_no_handover(&self, home: &Shard) -> bool {
+        let is_default = self.map().region_of_shard(home.index).is_none();
+        let has_subscribers = || {
+            home.state
+                .lock()
+                .sessions()
+                .any(|it| it.subscription_count() > 0)
+        };
+        !is_default
+            && !has_subscribers()
+            && self.catch_up_sessions(home, CATCH_UP_TIMEOUT).await
+            && !has_subscribers()
     }
 
     /// Lets the sessions of a replica that is about to be set aside count as its first excerpt.
