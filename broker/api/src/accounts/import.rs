@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::{Extension, Json};
 use meridian_auth::ClusterUser;
-use meridian_base::runtime;
+use meridian_base::{free_pages, runtime};
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::json_items;
 use ring::digest::{SHA256, digest};
@@ -318,7 +318,13 @@ pub(crate) async fn import(
     let denies_others = parameters.boolean("deny_others")? == Some(true);
     let is_trial = parameters.boolean("dry_run")? == Some(true);
     let reader = access.clone();
-    let checked = runtime::blocking(move || CheckedImport::read(&body, &reader)).await?;
+    let checked = runtime::blocking(move || {
+        let (checked, size) = (CheckedImport::read(&body, &reader), body.len());
+        drop(body);
+        free_pages::release_after(size);
+        checked
+    });
+    let checked = checked.await?;
     let result = store::change(&access, move |access| {
         let (mut plan, result) = checked.plan(access)?;
         (plan.denies_others, plan.is_trial) = (denies_others, is_trial);

@@ -1,6 +1,6 @@
 //! Reads a CSV file or a workbook as rows whose columns have a meaning.
 
-use meridian_base::runtime;
+use meridian_base::{free_pages, runtime};
 use tokio::sync::Semaphore;
 
 use super::choices::{FileChoices, RowChoice};
@@ -35,7 +35,11 @@ impl Spreadsheet {
         let turn = READ_TURNS.acquire().await;
         let read = runtime::blocking(move || {
             let _turn = turn;
-            Self::parse(bytes.as_ref(), kind, &choices)
+            let sheet = Self::parse(bytes.as_ref(), kind, &choices);
+            let size = bytes.as_ref().len();
+            drop(bytes);
+            free_pages::release_after(size);
+            sheet
         });
         read.await
     }
