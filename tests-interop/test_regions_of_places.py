@@ -124,6 +124,6 @@ def test_no_rule_and_no_browser_tells_of_the_exit_from_a_hidden_fence(company, w
     admin.report(f"{prefix}hel", "lorry", lat=HEL)
     until(lambda: all("Hidden yard" in told(of_admin) for told in (mailed, pushed)))
     admin.report(f"{prefix}hel", "taxi", lat=HEL, alarm="sos")
+    until(lambda: all("taxi" in told(of_desk) for told in (mailed, pushed)))
     for told in mailed, pushed:
-        until(lambda: "taxi" in told(of_desk))
         assert "lorry" not in told(of_desk) and "yard" not in told(of_desk)

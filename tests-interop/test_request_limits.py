@@ -133,6 +133,22 @@ def test_a_trial_of_fences_is_refused_like_the_change(provider: Api) -> None:
             assert desk.call(method, "fences?dry_run=true", file) == real
 
 
+def test_a_trial_compares_devices_with_kept_moved_and_new_fences(provider: Api) -> None:
+    def circles(**longitudes: float) -> dict[str, Any]:
+        return collection(*(
+            yard() | {"id": name, "geometry": {"type": "Point", "coordinates": [lon, 60]}}
+            for name, lon in longitudes.items()))
+
+    provider.done("PUT", "tenants/try", {"regions": ["try:hel"]})
+    admin = program(provider, "try:admin")
+    admin.done("POST", "fences", circles(kept=180, moved=180, same=180))
+    admin.report("try:hel", "ship", lon=-179.9999)
+    for method, left in ("POST", ["try:moved"]), ("PUT", ["try:kept", "try:moved"]):
+        file = circles(same=180, new=179.9999, moved=25, far=26)
+        (ship,) = admin.done(method, "fences?dry_run=true", file)["dry_run"]["devices"]
+        assert (ship["enters"], ship["leaves"]) == (["try:new"], left)
+
+
 def test_a_warning_does_not_tell_which_groups_other_regions_have(provider: Api) -> None:
     for town in "hel", "oulu":
         provider.done("PUT", f"vehicles/{town}-1?region=acme:{town}", {"group": town})
