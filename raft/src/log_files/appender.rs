@@ -19,6 +19,11 @@ use super::recovery::{Recovered, file_numbers};
 use crate::stored_log::LogUpdate;
 use crate::watermark::Watermark;
 
+/// A new file is filled with zeros ahead of its frames, in so many steps.
+const FILL_STEPS: u64 = 256;
+/// Zeros pay only if a step has room for so many frames of the present size.
+const FRAMES_IN_STEP_MIN: u64 = 4;
+
 /// Options of a [`LogAppender`].
 #[derive(Clone)]
 pub(crate) struct AppendOptions {
@@ -48,6 +53,26 @@ struct NewestFile {
     file: Arc<File>,
     /// The offset of the next frame.
     end: u64,
+    /// The length of the file, unless `end` is behind it.
+    filled: u64,
+}
+
+impl NewestFile {
+    /// Writes zeros behind a frame that has made the file longer. The flushes of the next frames
+    /// then change no metadata of the file system, which halves their cost. A file with few frames
+    /// stays as short as they are.
+    fn fill_ahead(&mut self, frame_bytes: u64, step: u64) -> io::Result<()> {
+        let from = self.end + frame_bytes;
+        if from <= self.filled.max(step) || frame_bytes * FRAMES_IN_STEP_MIN > step {
+            return Ok(());
+        }
+        self.filled = from + step;
+        match self.file.write_all_at(&vec![0; step as usize], from) {
+            // The writer has made sure only of the room for the frame.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            written => written,
+        }
+    }
 }
 
 impl LogAppender {
@@ -177,19 +202,21 @@ impl LogAppender {
         if self.newest.end >= self.options.file_bytes && !(self.options.is_lost)() {
             self.begin_next_file()?;
         }
-        let NewestFile { header, file, end } = &mut self.newest;
-        let bytes = frame.seal(header, self.next_frame);
-        file.write_all_at(&bytes, *end)?;
+        let newest = &mut self.newest;
+        let bytes = frame.seal(&newest.header, self.next_frame);
+        newest.file.write_all_at(&bytes, newest.end)?;
         if self.options.fsync {
-            file.sync_data()?;
+            newest.fill_ahead(bytes.len() as u64, self.options.file_bytes / FILL_STEPS)?;
+            newest.file.sync_data()?;
             if let Some(watermark) = &self.watermark {
                 watermark.reached(self.next_frame)?;
             }
         }
         let records = &bytes[FRAME_HEAD_BYTES..][..records_bytes];
-        let records = placed(header.file, *end, records).expect("they were just encoded");
+        let records =
+            placed(newest.header.file, newest.end, records).expect("they were just encoded");
         self.files.index.write().apply(records);
-        *end += bytes.len() as u64;
+        newest.end += bytes.len() as u64;
         self.next_frame += 1;
         Ok(())
     }
@@ -311,8 +338,12 @@ fn begin_file(
         bytes: 0,
     };
     files.index.write().files.insert(header.file, shared);
-    let end = HEADER_BYTES as u64;
-    Ok(NewestFile { header, file, end })
+    Ok(NewestFile {
+        header,
+        end: HEADER_BYTES as u64,
+        filled: file.metadata()?.len(),
+        file,
+    })
 }
 
 fn remove_if_present(path: &Path) -> io::Result<()> {

@@ -289,3 +289,22 @@ fn files_in_use_are_never_replaced_by_a_new_log() {
     assert!(LogAppender::create(subject.folder.path(), options(true)).is_err());
     subject.check();
 }
+
+#[test]
+fn most_frames_of_a_new_file_do_not_change_its_length() {
+    let file_bytes = 1 << 20;
+    let mut subject = Subject::new(AppendOptions {
+        file_bytes,
+        ..options(true)
+    });
+    let mut lengths = Vec::new();
+    for index in 0..100 {
+        subject.append(&[("hel", entry(index, 0, &[7; 400]))]);
+        let image = subject.image();
+        lengths.push(image[&file_name(1)].len());
+        // The zeros are at the end of the newest file, and then of the one before it.
+        Subject::start_on(&image, options(true), &[&subject.model]).restart();
+    }
+    lengths.dedup();
+    assert!(lengths.len() < 25, "{lengths:?}");
+}
