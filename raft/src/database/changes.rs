@@ -125,6 +125,8 @@ pub(crate) struct NetChanges<'a> {
     pub(crate) purged_below: u64,
     /// New and replaced events, by rising offset.
     pub(crate) events: Vec<(u64, &'a [u8])>,
+    /// The size of all keys, values and events, with those that later ones replace.
+    pub(crate) bytes: usize,
 }
 
 impl<'a> NetChanges<'a> {
@@ -147,6 +149,7 @@ impl<'a> NetChanges<'a> {
             let held = changes.held.iter().map(|(key, held)| (at(key), held));
             net.held.extend(held);
             net.has_detached |= changes.has_detached;
+            net.bytes += changes.bytes.len();
         }
         net
     }

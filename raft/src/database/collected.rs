@@ -32,6 +32,8 @@ const WRITE_BYTES: usize = 4 << 20;
 const COLLECTED_BYTES_MAX: usize = 4 * WRITE_BYTES;
 /// A group with fewer bytes does not: it would wait for the long write of another group.
 const OWN_WRITE_BYTES_MIN: usize = 512 << 10;
+/// The kind, the column family and the two lengths of a row in a batch of RocksDB, at most.
+const ROW_HEAD_BYTES: usize = 12;
 
 /// The changes of all groups that RocksDB does not have yet.
 #[derive(Default)]
@@ -260,7 +262,10 @@ impl Database {
 
     /// Writes one batch of RocksDB. Returns the ranges that it deletes.
     fn write_net(&self, prefix: &[u8], net: &NetChanges<'_>) -> io::Result<Vec<KeyRange>> {
-        let (state, mut batch) = (self.column(Family::State), WriteBatch::default());
+        let state = self.column(Family::State);
+        let mut batch = WriteBatch::with_capacity_bytes(
+            net.bytes + net.rows.len() * (prefix.len() + ROW_HEAD_BYTES),
+        );
         let whole = |key: &[u8]| [prefix, key].concat();
         let mut deleted = Vec::new();
         for keys in &net.ranges {

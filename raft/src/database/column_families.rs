@@ -5,6 +5,15 @@ use rocksdb::{
 };
 use rustix::process::{Resource, getrlimit};
 
+/// RocksDB writes its tables at a twentieth of this rate, and speeds up while that is too slow. At
+/// full speed, each flush would take the disk and a core from the log, on all replicas at once.
+const TABLE_BYTES_PER_S_MAX: i64 = 400 << 20;
+/// Time between two such writes. The rate changes by 5 % after each hundred of them.
+const TABLE_WRITE_INTERVAL_US: i64 = 4000;
+const TABLE_WRITE_BYTES: u64 = 256 << 10;
+/// Writes of flushes that go before one of a compaction: the default of RocksDB.
+const FLUSHES_PER_COMPACTION: i32 = 10;
+
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
@@ -49,6 +58,12 @@ fn column_options(name: &str) -> Options {
         64 << 20
     });
     options.set_max_write_buffer_number(4);
+    if name == COLUMNS[Family::Events as usize] {
+        // Each new table has events of all groups, so it overlaps the whole next level. If that is
+        // small, little is written again, and its tables move further down without being read.
+        options.set_max_bytes_for_level_base(48 << 20);
+        options.set_target_file_size_base(16 << 20);
+    }
     options
 }
 
@@ -70,8 +85,14 @@ pub(crate) fn database_options() -> Options {
     options.set_max_background_jobs(2);
     options.set_max_open_files(open_tables_max());
     options.set_keep_log_file_num(4);
-    options.set_bytes_per_sync(1 << 20);
+    options.set_bytes_per_sync(TABLE_WRITE_BYTES);
     options.set_wal_bytes_per_sync(0);
+    options.set_auto_tuned_ratelimiter(
+        TABLE_BYTES_PER_S_MAX,
+        TABLE_WRITE_INTERVAL_US,
+        FLUSHES_PER_COMPACTION,
+    );
+    options.set_writable_file_max_buffer_size(TABLE_WRITE_BYTES);
     options
 }
 

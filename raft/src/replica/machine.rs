@@ -26,7 +26,7 @@ use crate::storage::{StateWrites, Storage};
 const BATCH_MAX: usize = 256;
 /// Bytes that are reserved for the changes, for each byte of the commands: a fix is written as an
 /// event, as the state of its device, and as its retained position.
-const WRITES_PER_COMMAND: usize = 4;
+const WRITES_PER_COMMAND: usize = 8;
 /// Bytes that are reserved for the applied index, and for the record that each entry changes.
 const WRITES_PER_BATCH: usize = 256;
 
