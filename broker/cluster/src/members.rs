@@ -32,7 +32,7 @@ use super::groups::LocalGroups;
 use super::leaving::{keep_last, remove_left};
 use super::links::Links;
 use super::no_room::{candidates, without_room};
-use super::shard_reports::ShardReporter;
+use super::shard_reports::{ShardReporter, is_current_on};
 use super::vitals::Vitals;
 
 /// Interval between two checks of a group.
@@ -367,7 +367,7 @@ async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> Ta
 }
 
 fn give_up<'a>(
-    placer: &GroupPlacer,
+    placer: &'a GroupPlacer,
     group: &'a AnyGroup,
     wanted: TargetPlacement,
 ) -> Option<BoxFuture<'a, ()>> {
@@ -376,7 +376,12 @@ fn give_up<'a>(
     }
     let to = wanted.leader.filter(|to| *to != placer.groups.id)?;
     let votes = group.status().voters.contains_key(&to);
-    (votes && is_ready(placer, group, to)).then(|| hand_over(group, to).boxed())
+    let transfer = async move {
+        if has_state(placer, group, to).await {
+            hand_over(group, to).await;
+        }
+    };
+    (votes && is_ready(placer, group, to)).then(|| transfer.boxed())
 }
 
 async fn step(
@@ -407,7 +412,7 @@ async fn step(
         && group.status().voters.contains_key(&to)
         && is_ready(placer, group, to)
     {
-        if uses_replica(placer, group, to).await {
+        if has_state(placer, group, to).await {
             hand_over(group, to).await;
         }
         return;
@@ -435,7 +440,7 @@ async fn step(
         return;
     };
     let recently = transferred.is_some_and(|when| runtime::since(when) < TRANSFER_INTERVAL);
-    if recently || !is_ready(placer, group, to) || !uses_replica(placer, group, to).await {
+    if recently || !is_ready(placer, group, to) || !has_state(placer, group, to).await {
         return;
     }
     *transferred = Some(runtime::now());
@@ -458,15 +463,16 @@ async fn hand_over(group: &AnyGroup, to: NodeId) {
     }
 }
 
-/// Whether `node` uses its replica of `group`. A new voter may still have it aside.
-async fn uses_replica(placer: &GroupPlacer, group: &AnyGroup, node: NodeId) -> bool {
+/// Whether `node` has the present state of `group`. A new voter may still have its replica aside,
+/// and a node that was away gets the log much sooner than it has applied it.
+async fn has_state(placer: &GroupPlacer, group: &AnyGroup, node: NodeId) -> bool {
     match placer.groups.shards.named(group.name()) {
-        Some(shard) => placer.reporter.is_used_by(shard, node).await,
+        Some(shard) => is_current_on(shard, node).await,
         None => true,
     }
 }
 
-/// Whether `to` could lead at once.
+/// Whether `to` answers, and has the log.
 fn is_ready(placer: &GroupPlacer, group: &AnyGroup, to: NodeId) -> bool {
     let is_reachable =
         placer.groups.transport.peers().iter().any(|peer| {

@@ -55,6 +55,18 @@ impl Question for ReportQuestion {
     }
 }
 
+/// Whether `node` uses its replica of `shard`, and has applied as much as this node.
+pub(super) async fn is_current_on(shard: &Shard, node: NodeId) -> bool {
+    let demands = (Respondent::Replica, shard.group.status().applied_index);
+    let asked = shard.ask_within::<ReportQuestion>(
+        node,
+        &v1::Status {},
+        demands,
+        ReportQuestion::ATTEMPT_TIMEOUT,
+    );
+    asked.await.is_ok()
+}
+
 /// The report on the replica in use. `complete` adds more of the same state.
 fn report_of(
     shard: &Shard,
@@ -196,15 +208,6 @@ impl ShardReporter {
         let is_answered = report.is_some();
         self.take_reports(Vec::from_iter(report));
         is_answered
-    }
-
-    /// Whether `node` uses its replica of `shard`, so that it could lead at once.
-    pub(super) async fn is_used_by(&self, shard: &Shard, node: NodeId) -> bool {
-        if is_session_shard(&shard.name) || !self.recipients().contains(&node) {
-            return true;
-        }
-        let asked = shard.ask_node::<ReportQuestion>(node, &v1::Status {}, Respondent::Replica);
-        asked.await.is_ok()
     }
 
     /// The shards on which this node reports.

@@ -197,7 +197,7 @@ impl Shard {
     }
 
     /// The same with another timeout, for a replica that has applied the entry `at_least`.
-    pub(crate) async fn ask_within<Q: Question>(
+    pub async fn ask_within<Q: Question>(
         &self,
         node: NodeId,
         query: &Q::Query,
