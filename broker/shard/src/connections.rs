@@ -7,6 +7,7 @@
 //! A client's record is deleted with its session.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use prost::Message as _;
 
@@ -71,6 +72,13 @@ impl Connections {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &log::Connection> {
         self.0.values()
+    }
+
+    pub(crate) fn after(&self, client_id: &str) -> impl Iterator<Item = &log::Connection> {
+        let later = (Bound::Excluded(client_id), Bound::Unbounded);
+        self.0
+            .range::<str, _>(later)
+            .map(|(_, connection)| connection)
     }
 
     pub(crate) fn knows(&self, client_id: &str) -> bool {

@@ -39,6 +39,9 @@ use crate::shards::{OverQuota, Respondent, RetainedQuota, Shard, Shards, WillIds
 const FOLLOW_UPS_MAX: usize = 4096;
 /// Interval between two scans for unfinished work.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Records of connections that a scan reads in a shard, while it finds few of ended sessions. Each
+/// device has one, and the shard waits meanwhile.
+const VISITED_MIN: usize = 500;
 /// Number of scans after which the shards that other nodes lead are asked for the ids of wills.
 const SCANS_PER_QUESTION: u64 = 12;
 /// Interval between two searches for pointers whose sessions have ended.
@@ -117,6 +120,7 @@ pub async fn run(
         .boxed()
     });
     let mut pointers = delete_pointers(shards).boxed();
+    let mut cursor = ConnectionCursor::default();
     // The first scan is due at once.
     let (mut poll_at, mut scans) = (runtime::now(), 0_u64);
     loop {
@@ -125,7 +129,7 @@ pub async fn run(
             () = runtime::sleep_until(poll_at) => {
                 let busy = lanes.busy();
                 let has_light_nodes = has_light_nodes(&meta.lock());
-                let mut follow_ups = left_over(shards, has_light_nodes);
+                let mut follow_ups = left_over(shards, has_light_nodes, &mut cursor);
                 scans += 1;
                 if has_light_nodes && scans.is_multiple_of(SCANS_PER_QUESTION) {
                     follow_ups.extend(left_elsewhere(shards));
@@ -201,8 +205,32 @@ fn left_elsewhere(shards: &Shards) -> Vec<FollowUp> {
     others.map(search).collect()
 }
 
+/// How far the scans have come in the records of connections.
+#[derive(Default)]
+struct ConnectionCursor {
+    after: BTreeMap<ShardIndex, String>,
+    /// The ended sessions that the last scan has found.
+    ended: usize,
+}
+
+impl ConnectionCursor {
+    fn next_page(&mut self, shard: ShardIndex, state: &ShardState) -> Vec<log::Connection> {
+        let after = self.after.remove(&shard).unwrap_or_default();
+        let count_max = (4 * self.ended).clamp(VISITED_MIN, FOLLOW_UPS_MAX);
+        let page = Vec::from_iter(state.connections_after(&after).take(count_max).cloned());
+        if let Some(last) = page.get(count_max - 1) {
+            self.after.insert(shard, last.client_id.clone());
+        }
+        page
+    }
+}
+
 /// Scans the shard states for unfinished work.
-fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
+fn left_over(
+    shards: &Shards,
+    has_light_nodes: bool,
+    cursor: &mut ConnectionCursor,
+) -> Vec<FollowUp> {
     // A replica that lags may not have the session yet. Epochs only rise, so it shows that.
     let knows = |home: &Shard, epoch: u64| {
         home.leading.leads() || has_light_nodes && home.state.lock().latest_epoch().0 >= epoch
@@ -220,7 +248,7 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
             }));
             (
                 state.names().collect(),
-                state.connections().cloned().collect(),
+                cursor.next_page(shard.index, &state),
             )
         };
         for of in connections {
@@ -259,6 +287,7 @@ fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
             }
         }
     }
+    cursor.ended = ended.len();
     let forget = |(client_id, epoch)| FollowUp::Forget {
         client_id,
         epoch: SessionEpoch(epoch),

@@ -16,10 +16,15 @@ const SEARCHES_MAX: usize = 8;
 /// Shortest time between two revisions of the figures of fences.
 const SUM_INTERVAL: Duration = Duration::from_secs(10);
 /// Devices that are looked at while the shard is locked.
-const VISITED_MAX: usize = 1000;
+const VISITED_MAX: usize = 250;
 /// A command is complete with so many devices or figures of fences, or with so many bytes.
 const CLOSED_MAX: usize = 250;
 const COMMAND_BYTES_MAX: usize = 256 << 10;
+/// While a fleet drives, the devices of a shard are closed in about so many small commands, with a
+/// pause after each. That takes up to three minutes, and delays no PUBACK.
+const PACED_COMMANDS: usize = 2000;
+const PACED_DEVICES_MIN: usize = 8;
+const PACE_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
     let mut summed_at = None;
@@ -60,10 +65,11 @@ async fn close_devices(
         };
         while !due.is_empty() {
             let needs_others = due.iter().any(|(_, has_moved)| *has_moved);
+            let devices_max = wait_for_pace(shard).await;
             let mut close = next_command(shard);
             let calculated = keeper.calculate((shard, needs_others), move |history, own| {
                 let mut bytes = 0;
-                while close.devices.len() < CLOSED_MAX
+                while close.devices.len() < devices_max
                     && bytes < COMMAND_BYTES_MAX
                     && let Some((device, _)) = due.pop()
                 {
@@ -86,6 +92,16 @@ async fn close_devices(
         tokio::task::yield_now().await;
     }
     count
+}
+
+/// Returns the number of devices for the next command, when it is due.
+async fn wait_for_pace(shard: &Shard) -> usize {
+    if !shard.ticks.are_on() {
+        return CLOSED_MAX;
+    }
+    meridian_base::runtime::sleep(PACE_DELAY).await;
+    let devices = shard.replica().map_or(0, |state| state.positions().len());
+    (devices / PACED_COMMANDS).clamp(PACED_DEVICES_MIN, CLOSED_MAX)
 }
 
 async fn sum_fences(keeper: &HistoryKeeper, shard: &Shard, mut outdated: Vec<i64>) {

@@ -21,6 +21,11 @@ use tokio::sync::mpsc;
 const TICK_INTERVAL: Duration = Duration::from_millis(24);
 /// Time from a tick to the leaders' entries, in which the commands of other nodes arrive.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
+/// Times before a tick at which the sockets of the devices are read. The first read has most of the
+/// work, so that the second one ends before the tick.
+const READ_LEADS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
+/// Time before a tick at which the first fixes of devices ask the leaders about them.
+const SEARCH_LEAD: Duration = Duration::from_millis(4);
 /// Error of the wall clocks and timers up to which commands of other nodes still share an entry.
 const CLOCK_MARGIN: Duration = Duration::from_millis(2);
 /// Publishes in one period from which a tick saves more than it costs.
@@ -79,6 +84,34 @@ impl Ticks {
         let mut state = self.0.lock();
         state.advance(runtime::now(), runtime::wall_ms);
         state.due(phase, since)
+    }
+
+    /// Whether this node ticks.
+    pub fn are_on(&self) -> bool {
+        self.due(TickPhase::Send, runtime::now()).is_some()
+    }
+
+    /// The next moment at which the sockets of the devices are read, if this node ticks.
+    pub(crate) fn next_read(&self) -> Option<Instant> {
+        READ_LEADS
+            .into_iter()
+            .filter_map(|lead| self.next_before_tick(lead))
+            .min()
+    }
+
+    /// The next moment at which new devices are searched for, if this node ticks.
+    pub fn next_search(&self) -> Option<Instant> {
+        self.next_before_tick(SEARCH_LEAD)
+    }
+
+    fn next_before_tick(&self, lead: Duration) -> Option<Instant> {
+        let now = runtime::now();
+        let moment = self.due(TickPhase::Send, now)?.checked_sub(lead)?;
+        Some(if moment > now {
+            moment
+        } else {
+            moment + TICK_INTERVAL
+        })
     }
 
     /// When this node proposes a command that another node has sent at its tick. `None` if the

@@ -285,9 +285,9 @@ impl ShardState {
     }
 
     /// The newest connection of each client that sent commands to this shard.
-    pub fn connections(&self) -> impl Iterator<Item = &log::Connection> {
+    pub fn connections_after(&self, client_id: &str) -> impl Iterator<Item = &log::Connection> {
         self.expect_replica();
-        self.connections.iter()
+        self.connections.after(client_id)
     }
 
     /// Whether a publication of `client_id` awaits its release here, or a connection of the client

@@ -248,7 +248,7 @@ fn late_commands_of_an_older_connection_are_refused_as_stale() {
     assert_eq!(shard.state.next_offset().0, 3);
     // The record of the connection is durable, and is deleted with the session.
     let again = ShardState::restore("s", FenceCatalog::default(), &shard.store);
-    assert_eq!(again.connections().count(), 1);
+    assert_eq!(again.connections_after("").count(), 1);
     shard.apply(Body::Forget(log::Forget {
         client_id: "c".into(),
         epoch: 1,

@@ -203,7 +203,7 @@ fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
             Some((session, _)) => session.publishes_seldom(),
             None => ticks.due_from_peer(proposal.arrived).is_some(),
         },
-        (Body::OpenSession(_) | Body::CloseSession(_), _)
+        (Body::OpenSession(_) | Body::CloseSession(_) | Body::CloseFigures(_), _)
         | (Body::Settle(_) | Body::DevicesLeft(_), Waiter::None) => true,
         (Body::Subscribe(subscribe), _) => {
             let is_one_of_many = |one: &log::Subscription| one.own_record;
