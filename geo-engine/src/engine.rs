@@ -13,6 +13,7 @@ mod hold;
 mod horizon;
 mod observe;
 mod past;
+mod prefetch;
 mod proximity;
 mod quiet;
 mod remark;
@@ -70,14 +71,14 @@ struct Tracked {
 }
 
 impl Tracked {
-    fn new(device: TrackedDevice) -> Self {
-        Tracked {
+    fn new(device: TrackedDevice) -> Box<Self> {
+        Box::new(Tracked {
             device,
             horizon: None,
             noted: Noted::default(),
             noted_step_ms: None,
             is_aside: false,
-        }
+        })
     }
 
     /// Notes the region of a fix. Another region than before ends the state of being set aside.
@@ -100,7 +101,8 @@ pub struct GeoEngine {
     settings: Settings,
     fences: Arc<FenceIndex>,
     generation: u64,
-    devices: HashMap<Box<str>, Tracked>,
+    /// The boxes keep the table small, because the shard waits while it grows.
+    devices: HashMap<Box<str>, Box<Tracked>>,
     positions: PositionCache,
     presence_rules: PresenceRules,
     driving_rules: DrivingRules,
@@ -235,7 +237,7 @@ impl GeoEngine {
 
     /// Replaces the result of [`GeoEngine::outliers`]. The next accepted fix deletes them.
     pub fn set_outliers(&mut self, device: &str, mut outliers: Vec<Fix>) {
-        if let Some(Tracked { device: state, .. }) = self.devices.get_mut(device) {
+        if let Some(Tracked { device: state, .. }) = self.devices.get_mut(device).map(Box::as_mut) {
             outliers.retain(|fix| fix.ts_ms > state.last.ts_ms);
             state.outliers = outliers;
         }

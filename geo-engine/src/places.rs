@@ -68,6 +68,16 @@ impl Places {
         }
     }
 
+    /// See [`crate::GeoEngine::prefetch`].
+    pub(crate) fn prefetch(&self, places: impl Iterator<Item = Coordinate>) {
+        let cells = Vec::from_iter(places.map(|at| self.cell(at)));
+        for devices in Vec::from_iter(cells.iter().filter_map(|cell| self.devices.get(cell))) {
+            std::hint::black_box(
+                [devices.first(), devices.last()].map(|end| end.map(|(at, _)| *at)),
+            );
+        }
+    }
+
     /// Moves a device from one place to another one.
     pub(crate) fn shift(&mut self, device: &Arc<str>, from: Coordinate, to: Coordinate) {
         if from != to {

@@ -207,6 +207,15 @@ impl PositionCache {
         }
     }
 
+    /// See [`crate::GeoEngine::prefetch`].
+    pub(crate) fn prefetch(&self, devices: &[&str]) {
+        let known = Vec::from_iter(devices.iter().filter_map(|key| self.entries.get(*key)));
+        for entry in &known {
+            std::hint::black_box((entry.fix.ts_ms, entry.region.bytes().next()));
+        }
+        self.places.prefetch(known.iter().map(|entry| entry.fix.at));
+    }
+
     /// Deletes a device.
     pub(crate) fn remove(&mut self, device: &str) {
         if let Some((name, entry)) = self.entries.remove_entry(device) {

@@ -209,6 +209,18 @@ impl RetainedMessages {
         found
     }
 
+    /// Reads the positions of these topics: see [`meridian_geo_engine::GeoEngine::prefetch`].
+    pub(crate) fn prefetch(&self, topics: impl Iterator<Item = String>) {
+        let topics = Vec::from_iter(topics.filter_map(|topic| topic_name(&topic)));
+        for retained in Vec::from_iter(topics.iter().filter_map(|it| self.by_topic.get(it))) {
+            if let Some(log::retained::Body::Position(old)) = &retained.body {
+                // The allocator gives their memory to the next position.
+                let texts = [&old.event_id, &old.device, &old.region, &old.shard];
+                std::hint::black_box(texts.map(|text| text.bytes().next()));
+            }
+        }
+    }
+
     /// The reported position that is retained for a topic.
     pub(crate) fn position(&self, topic: &str) -> Option<&meridian_proto::v1::EnrichedPosition> {
         match self.by_topic.get(&topic_name(topic)?)?.body.as_ref()? {

@@ -16,6 +16,7 @@ mod holds;
 mod homes;
 mod messages;
 mod outline;
+mod prefetch;
 mod presence;
 mod queues;
 mod recording;
@@ -198,16 +199,18 @@ impl ShardState {
         self.days.begin(self.now_ms);
         let admitted = self.applied_batches.admit(&entry);
         let first = entry.first + admitted.start as u64;
-        let replies = entry
-            .commands
-            .into_iter()
-            .take(admitted.end)
-            .skip(admitted.start)
-            .map(|command| match &mut fences {
-                Some(fences) => self.make_fence_change(fences),
-                None => self.command(command, writes, effects),
-            })
-            .collect();
+        let mut replies = Vec::with_capacity(admitted.len());
+        let mut commands = entry.commands;
+        let mut commands = commands.drain(admitted);
+        while commands.len() > 0 {
+            self.prefetch(commands.as_slice());
+            for command in commands.by_ref().take(prefetch::PREFETCHED_MAX) {
+                replies.push(match &mut fences {
+                    Some(fences) => self.make_fence_change(fences),
+                    None => self.command(command, writes, effects),
+                });
+            }
+        }
         self.days.save(writes);
         writes.put(keys::META, &self.meta().encode_to_vec());
         Applied { first, replies }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use super::{GeoEngine, Tracked};
+use super::GeoEngine;
 use crate::alert::AlertFacts;
 use crate::fix::Fix;
 use crate::presence::{FixConnection, Lapse, Presence, PresenceRules};
@@ -151,7 +151,7 @@ impl GeoEngine {
     /// alert if the device was offline. `now_ms` is the log's clock.
     pub fn mark_online(&mut self, device: &str, now_ms: i64) -> Option<Absence> {
         let tracked = self.devices.get_mut(device);
-        let Tracked { device: state, .. } = tracked.filter(|known| !known.is_aside)?;
+        let state = &mut tracked.filter(|known| !known.is_aside)?.device;
         let alert = state.mark_online(now_ms);
         let back = alert.map(|alert| Absence {
             device: device.to_owned(),
@@ -181,7 +181,7 @@ impl GeoEngine {
     /// then by name.
     pub fn next_absence(&mut self, now_ms: i64) -> Option<Absence> {
         let (_, name, lapse) = self.next_silence(now_ms)?;
-        let Tracked { device, .. } = self.devices.get_mut(&name)?;
+        let device = &mut self.devices.get_mut(&name)?.device;
         device.presence.lapse(lapse);
         let (kind, reason) = lapse.alert();
         let alert = AlertFacts {

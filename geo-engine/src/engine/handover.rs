@@ -128,7 +128,7 @@ impl GeoEngine {
     /// The location of a device's state, as far as it is known here.
     #[must_use]
     pub fn residence(&self, device: &str) -> Residence<'_> {
-        match self.devices.get(device) {
+        match self.devices.get(device).map(Box::as_ref) {
             Some(tracked) if tracked.is_aside => Residence::Aside {
                 moves: tracked.device.moves,
             },

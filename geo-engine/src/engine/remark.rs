@@ -49,7 +49,7 @@ impl GeoEngine {
         now_ms: i64,
     ) -> Option<Remark> {
         let tracked = self.devices.get_mut(device).filter(|known| !known.is_aside);
-        let Some(Tracked { device: state, .. }) = tracked else {
+        let Some(Tracked { device: state, .. }) = tracked.map(Box::as_mut) else {
             return self.hear_unplaced(device, region, status, id, now_ms);
         };
         let ts_ms = status.ts_ms.unwrap_or(now_ms);

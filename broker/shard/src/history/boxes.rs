@@ -120,6 +120,16 @@ impl OpenBoxes {
         }
     }
 
+    /// See [`meridian_geo_engine::GeoEngine::prefetch`].
+    pub(crate) fn prefetch(&self, devices: &[&str]) {
+        for at in devices
+            .iter()
+            .filter_map(|device| self.indexes.get(*device))
+        {
+            std::hint::black_box(self.boxes[*at].1);
+        }
+    }
+
     /// The devices that may have been in one of `envelopes` in an open period up to `at_ms`.
     pub(crate) fn near(&self, at_ms: i64, envelopes: &[[f64; 4]]) -> Vec<Arc<str>> {
         let near = (self.boxes.iter()).filter(|(_, (from_ms, extent))| {

@@ -30,7 +30,7 @@ pub(super) struct HistoryWork {
     /// The devices with open figures before that time, and whether all were searched for them.
     overdue: BTreeSet<String>,
     is_searched: bool,
-    open: OpenBoxes,
+    pub(super) open: OpenBoxes,
 }
 
 impl HistoryWork {
