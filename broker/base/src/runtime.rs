@@ -128,19 +128,21 @@ pub struct TimedOut;
 /// # Errors
 /// [`TimedOut`]; the future is dropped.
 pub async fn timeout<F: Future>(longest: Duration, future: F) -> Result<F::Output, TimedOut> {
-    let mut timer = Timer::new(now() + longest);
+    // Many futures are ready at once, and need no timer.
+    let (deadline, mut timer) = (now() + longest, None);
     let mut future = std::pin::pin!(future);
     std::future::poll_fn(|context| {
         if let Poll::Ready(output) = future.as_mut().poll(context) {
             return Poll::Ready(Ok(output));
         }
+        let timer = timer.get_or_insert_with(|| Timer::new(deadline));
         timer.poll(context).map(|()| Err(TimedOut))
     })
     .await
 }
 
 /// A deadline that can be moved.
-pub struct Timer(Box<Sleep>);
+pub struct Timer(Sleep);
 
 enum Sleep {
     Tokio(Pin<Box<tokio::time::Sleep>>),
@@ -157,19 +159,19 @@ impl Timer {
     /// A timer that expires at `deadline`.
     #[must_use]
     pub fn new(deadline: Instant) -> Self {
-        Timer(Box::new(match world() {
+        Timer(match world() {
             Some(world) => Sleep::World(Box::new(WorldSleep {
                 deadline,
                 waiting: Some(world.sleep_until(deadline)),
             })),
             None => Sleep::Tokio(Box::pin(tokio::time::sleep_until(deadline.into()))),
-        }))
+        })
     }
 
     /// The deadline.
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        match &*self.0 {
+        match &self.0 {
             Sleep::Tokio(sleep) => sleep.deadline().into_std(),
             Sleep::World(sleep) => sleep.deadline,
         }
@@ -178,7 +180,7 @@ impl Timer {
     /// Whether the timer has expired.
     #[must_use]
     pub fn is_elapsed(&self) -> bool {
-        match &*self.0 {
+        match &self.0 {
             Sleep::Tokio(sleep) => sleep.is_elapsed(),
             Sleep::World(sleep) => sleep.waiting.is_none(),
         }
@@ -186,7 +188,7 @@ impl Timer {
 
     /// Moves the deadline.
     pub fn reset(&mut self, deadline: Instant) {
-        match &mut *self.0 {
+        match &mut self.0 {
             Sleep::Tokio(sleep) => sleep.as_mut().reset(deadline.into()),
             Sleep::World(sleep) => {
                 sleep.deadline = deadline;
@@ -197,7 +199,7 @@ impl Timer {
 
     /// Ready once the deadline is reached.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        match &mut *self.0 {
+        match &mut self.0 {
             Sleep::Tokio(sleep) => sleep.as_mut().poll(context),
             Sleep::World(sleep) => {
                 if let Some(waiting) = &mut sleep.waiting {

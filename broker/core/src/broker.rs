@@ -37,6 +37,7 @@ use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
 use crate::sys::SysTopics;
 use crate::tenant_usage::TenantUsage;
 use crate::tenants::{self, ClientTenant, TenantRates};
+use crate::tick_poller::TickPoller;
 use crate::tracking::{DeviceHome, Tracking};
 
 /// How long a publish waits for the new shard of its region.
@@ -62,6 +63,8 @@ pub struct Broker {
     pub areas: Arc<Areas>,
     /// The fixes of devices.
     pub tracking: Arc<Tracking>,
+    /// Watches the sockets of devices while the node ticks.
+    pub tick_poller: TickPoller,
     /// The nodes that clients may use instead of this one.
     pub references: Arc<References>,
     /// The keys of `[limits]`.

@@ -31,5 +31,6 @@ pub mod spans;
 pub mod sys;
 pub mod tenant_usage;
 pub mod tenants;
+pub mod tick_poller;
 pub mod tracking;
 pub mod vehicles;

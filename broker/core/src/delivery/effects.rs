@@ -205,6 +205,10 @@ impl ShardEffects {
     }
 
     fn deliver(&self, offset: Offset, event: &log::Event) {
+        let is_message = matches!(event.body, Some(log::event::Body::Message(_)));
+        if !is_message && !self.dispatch.subscriptions.any_live_below_geo() {
+            return;
+        }
         let is_live = |route: &Route| !route.is_queued(QoS::AtLeastOnce);
         for message in self.dispatch.subscriptions.wanted_by(event, is_live) {
             let (shard, begun) = (self.shard, spans::begin());

@@ -142,6 +142,8 @@ pub struct Subscriptions {
     /// Number of subscriptions whose messages go through a replicated queue: of those that are not
     /// shared, and of the shared ones.
     queued: [AtomicUsize; 2],
+    /// Number of subscriptions that may get topics below `geo/` without a queue.
+    live_below_geo: AtomicUsize,
     /// Number of subscriptions with a share name.
     sharing: AtomicUsize,
     /// The shared subscriptions that may divide devices, each with the number of its members.
@@ -174,6 +176,8 @@ impl Subscriptions {
     /// was one.
     pub fn insert(&self, route: Arc<Route>) -> bool {
         let queued = usize::from(route.is_queued(QoS::ExactlyOnce));
+        let live = usize::from(is_live_below_geo(&route));
+        self.live_below_geo.fetch_add(live, Ordering::Release);
         let sharing = usize::from(route.filter.share().is_some());
         self.queued[sharing].fetch_add(queued, Ordering::Release);
         self.sharing.fetch_add(sharing, Ordering::Release);
@@ -207,6 +211,8 @@ impl Subscriptions {
     fn went(&self, old: Option<&Route>) {
         let Some(old) = old else { return };
         let queued = usize::from(old.is_queued(QoS::ExactlyOnce));
+        let live = usize::from(is_live_below_geo(old));
+        self.live_below_geo.fetch_sub(live, Ordering::Release);
         let sharing = usize::from(old.filter.share().is_some());
         self.queued[sharing].fetch_sub(queued, Ordering::Release);
         self.sharing.fetch_sub(sharing, Ordering::Release);
@@ -220,10 +226,7 @@ impl Subscriptions {
     }
 
     fn divides_devices(&self, filter: &TopicFilter) -> bool {
-        filter.share().is_some()
-            && self.shared == SharedStrategy::Devices
-            && (filter.pattern().starts_with(PROTOBUF)
-                || filter.overlaps(&TopicFilter::from_static("geo/#")))
+        filter.share().is_some() && self.shared == SharedStrategy::Devices && may_match_geo(filter)
     }
 
     /// The shared subscriptions in which an offline member may keep its devices.
@@ -270,6 +273,11 @@ impl Subscriptions {
     #[must_use]
     pub fn any_queued(&self) -> bool {
         self.queued[0].load(Ordering::Acquire) > 0
+    }
+
+    /// Whether any subscription may get the events of the geo-engine without a queue.
+    pub(crate) fn any_live_below_geo(&self) -> bool {
+        self.live_below_geo.load(Ordering::Acquire) > 0
     }
 
     /// Whether there is any shared subscription.
@@ -558,6 +566,14 @@ fn by_group(mut shared: Vec<Arc<Route>>) -> Vec<Vec<Arc<Route>>> {
     }
     let groups = shared.chunk_by(|a, b| a.filter == b.filter);
     groups.map(<[_]>::to_vec).collect()
+}
+
+fn may_match_geo(filter: &TopicFilter) -> bool {
+    filter.pattern().starts_with(PROTOBUF) || filter.overlaps(&TopicFilter::from_static("geo/#"))
+}
+
+fn is_live_below_geo(route: &Route) -> bool {
+    !route.is_queued(QoS::AtLeastOnce) && may_match_geo(&route.filter)
 }
 
 fn is_publisher(route: &Route, message: &RoutedMessage) -> bool {

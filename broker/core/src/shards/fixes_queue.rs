@@ -145,7 +145,7 @@ impl FixesPublish {
     }
 
     /// The connection of this node that waits for the outcome, by its session's mailbox.
-    pub(crate) fn publisher(&self) -> Option<(&Arc<SessionHandle>, ConnectionId)> {
+    pub fn publisher(&self) -> Option<(&Arc<SessionHandle>, ConnectionId)> {
         match &self.waiter {
             FixesWaiter::Publisher {
                 session,

@@ -241,8 +241,7 @@ impl MetaMachine {
         }
         if let Some(changes) = &entry.change_vehicles {
             let mut vehicles = self.state.lock().vehicles().clone();
-            // The change copies the index of all vehicles.
-            long_work(changes.encoded_len() + vehicles.count(), || {
+            long_work(changes.encoded_len(), || {
                 vehicles.apply(changes, store);
                 self.state.lock().replace_vehicles(vehicles.clone());
                 self.vehicles.replace(vehicles);

@@ -13,7 +13,6 @@ mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -39,8 +38,6 @@ const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(4);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Maximum duration of an election.
-const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks for unfinished moves.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a device returns from the region of a late fix. By then the fix is judged, and
@@ -51,15 +48,6 @@ const MOVES_NOTED: u64 = 100;
 /// Number of devices whose moves are completed at the same time, if other nodes must be asked:
 /// their searches then share the requests.
 const SEARCHES_AT_ONCE: usize = 256;
-
-/// Lets concurrent callers that need the newest state of all shards share the requests.
-#[derive(Debug, Default)]
-pub struct Freshness {
-    asked: AtomicU64,
-    /// The last request whose answers, and those of all earlier ones, have arrived, and the shards
-    /// that have given none.
-    answered: tokio::sync::Mutex<(u64, Vec<ShardIndex>)>,
-}
 
 /// The devices at which this node must look again, by their keys.
 #[derive(Debug, Default)]
@@ -372,33 +360,6 @@ impl Tracking {
             }
         }
         Ok(())
-    }
-
-    /// Waits until all replicas of this node have applied everything that was acknowledged on any
-    /// node, and so will each replica that answers its questions. Returns whether they have.
-    pub async fn catch_up_all(&self) -> bool {
-        self.lagging_shards().await.is_empty()
-    }
-
-    /// Does the same, and returns the shards with which this node has not caught up.
-    async fn lagging_shards(&self) -> Vec<ShardIndex> {
-        let wanted = self.freshness.asked.fetch_add(1, Ordering::AcqRel) + 1;
-        let mut answered = self.freshness.answered.lock().await;
-        if answered.0 < wanted {
-            let covers = self.freshness.asked.load(Ordering::Acquire);
-            let mut waits = Vec::new();
-            for shard in self.shards.iter() {
-                waits.push(async move {
-                    let has_all = self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT).await;
-                    (!has_all).then_some(shard.index)
-                });
-            }
-            *answered = (
-                covers,
-                join_all(waits).await.into_iter().flatten().collect(),
-            );
-        }
-        answered.1.clone()
     }
 
     async fn step(

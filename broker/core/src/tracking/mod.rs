@@ -11,12 +11,14 @@
 //! - `crossing` moves the state of a device that publishes to another region, and `redirect` sends
 //!   publishes after it. `home` tells whether that may be needed, without all replicas by the
 //!   `places` that the node remembers. `search` finds the `traces` of a device in all shards.
+//!   `freshness` lets the replicas catch up before a device counts as new.
 //! - `settings` writes the settings into the logs, and `fence_changes` the fences. `review`
 //!   compares the devices with changed fences.
 
 mod crossing;
 mod fence_changes;
 mod fixes;
+mod freshness;
 mod home;
 mod judge;
 mod parts;
@@ -37,9 +39,10 @@ mod unlogged;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crossing::{Crossed, Freshness, run as run_crossings};
+pub use crossing::{Crossed, run as run_crossings};
 pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
+pub use freshness::Freshness;
 pub use home::DeviceHome;
 use meridian_proto::NodeId;
 use meridian_raft::Transport;

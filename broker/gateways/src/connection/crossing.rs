@@ -98,6 +98,16 @@ impl Crossing {
         if arrived.is_err() || self.fixes.is_refused() {
             return self.fixes.send_result(Err(CommandRefusal::Unavailable));
         }
+        // The devices of one tick share their questions to the leaders.
+        if !broker.is_alone
+            && self
+                .fixes
+                .publisher()
+                .is_some_and(|(session, _)| session.publishes_seldom())
+            && let Some(due) = broker.shards.get(shard).ticks.next_search()
+        {
+            runtime::sleep_until(due).await;
+        }
         let tracking = &broker.tracking;
         match tracking.bring_for_fixes(&device, &self.region, shard).await {
             Ok(presumes_home) => {

@@ -86,7 +86,7 @@ impl Wakeups {
             if let Some(link) = link {
                 // The task that publishes now may have more messages for this client. One write
                 // then serves all of them.
-                if !self.gathering && link.handle.has_mail() {
+                if !self.gathering && !limits.tick_reads.are_on && link.handle.has_mail() {
                     self.gathering = true;
                     context.waker().wake_by_ref();
                     return Poll::Pending;

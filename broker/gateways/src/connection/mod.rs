@@ -9,7 +9,7 @@
 //! | part | state |
 //! | --- | --- |
 //! | `packets` | the stream and its buffers |
-//! | `read_limits`, `events` | the reasons not to read, and to wake up |
+//! | `read_limits`, `tick_reads`, `events` | the reasons not to read, and to wake up |
 //! | `rights`, `link` | the identity of the client, and its place in the broker |
 //! | `publish`, `releases`, `devices` | publications of the client |
 //! | `subscribe`, `retained`, `areas` | retained messages and areas of its subscriptions |
@@ -57,6 +57,7 @@ mod stuck;
 mod submission;
 mod subscribe;
 mod tenant;
+mod tick_reads;
 mod traced;
 mod trial;
 mod unsent_retained;
@@ -173,8 +174,12 @@ impl<S: ClientStream> Connection<S> {
                     let counts = self.decode().await;
                     let now = runtime::now();
                     self.limits.read(&self.packets, counts, now);
+                    self.choose_poller(now);
                     // A client that always has more to read never comes to its alarm.
                     self.conversation.end_if_expired(now);
+                }
+                ConnectionEvent::Wrote if !self.packets.output.is_empty() => {
+                    self.limits.tick_reads.end(&mut self.packets.stream);
                 }
                 ConnectionEvent::Wrote | ConnectionEvent::Idle => {}
                 ConnectionEvent::Eof => {
@@ -207,6 +212,21 @@ impl<S: ClientStream> Connection<S> {
                     }
                 }
             }
+        }
+    }
+
+    /// Lets the next data of a device wait for a batch tick, and those of other clients not.
+    fn choose_poller(&mut self, now: Instant) {
+        let (reads, stream) = (&mut self.limits.tick_reads, &mut self.packets.stream);
+        match self.conversation.accepted.as_deref() {
+            Some((link, parts))
+                if parts.publications.devices.is_some() && link.handle.publishes_seldom() =>
+            {
+                let broker = &self.conversation.broker;
+                let ticks = &broker.shards.get(link.home).ticks;
+                reads.read(stream, (&broker.tick_poller, ticks), now);
+            }
+            _ => reads.end(stream),
         }
     }
 

@@ -19,6 +19,7 @@ use super::pace::{PacketCounts, ReadPace};
 use super::packets::PacketStream;
 use super::stream::{self, ClientStream};
 use super::stuck::Stuck;
+use super::tick_reads::TickReads;
 
 /// How often a connection checks whether it may stay while its client takes no data. A request to
 /// end it waits in the mailbox meanwhile.
@@ -67,6 +68,7 @@ impl ConnectionRates {
 /// Decides when the broker reads from one client.
 pub(super) struct ReadLimits {
     pub(super) rates: ConnectionRates,
+    pub(super) tick_reads: TickReads,
     pace: ReadPace,
     /// Set while the client does not take the data that it is sent.
     stuck: Option<Stuck>,
@@ -76,6 +78,7 @@ impl ReadLimits {
     pub(super) fn new(now: Instant) -> Self {
         ReadLimits {
             rates: ConnectionRates::default(),
+            tick_reads: TickReads::default(),
             pace: ReadPace::new(now),
             stuck: None,
         }
@@ -207,6 +210,7 @@ impl ReadLimits {
             runtime::sleep_until(until).await;
             self.end_pause(packets, until.max(runtime::now()));
         } else if packets.has_unread() {
+            self.tick_reads.end(&mut packets.stream);
             tokio::task::yield_now().await;
         } else {
             return;

@@ -23,6 +23,11 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {
         self.socket()
     }
 
+    /// The stream of [`ClientStream::socket`], to register it in another runtime.
+    fn tcp_mut(&mut self) -> Option<&mut TcpStream> {
+        None
+    }
+
     /// The certificates that the peer has shown, its own first.
     fn certificates(&self) -> &[CertificateDer<'static>] {
         &[]
@@ -39,11 +44,19 @@ impl ClientStream for TcpStream {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.as_fd())
     }
+
+    fn tcp_mut(&mut self) -> Option<&mut TcpStream> {
+        Some(self)
+    }
 }
 
 impl ClientStream for server::TlsStream<TcpStream> {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.get_ref().0.as_fd())
+    }
+
+    fn tcp_mut(&mut self) -> Option<&mut TcpStream> {
+        Some(self.get_mut().0)
     }
     fn certificates(&self) -> &[CertificateDer<'static>] {
         self.get_ref().1.peer_certificates().unwrap_or_default()
@@ -67,6 +80,10 @@ impl<S: ClientStream> ClientStream for WebSocketBytes<S> {
 impl ClientStream for Box<dyn ClientStream> {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         (**self).socket()
+    }
+
+    fn tcp_mut(&mut self) -> Option<&mut TcpStream> {
+        (**self).tcp_mut()
     }
     fn outlet(&self) -> Option<BorrowedFd<'_>> {
         (**self).outlet()
