@@ -123,6 +123,10 @@ class Cluster:
         found = re.findall(r" (?:WARN|ERROR) \S+ (.*?)(?: \w+=.*)?$", self.servers.logs(), re.M)
         return collections.Counter(found)
 
+    def has_figures(self, device: str) -> bool:
+        path = f"/api/v1/figures?device={device}"
+        return bool(json.loads(self.servers.ask(self.running()[0], path))["data"])
+
     def terms(self) -> int:
         """The sum of the terms of all shards, which rises with each change of a leader."""
         if not self.is_meridian:

@@ -1,8 +1,10 @@
 """Compares the acknowledged positions with the history, the consumer, PostgreSQL and Kafka."""
 
-import json
+import itertools
+import re
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 import kafka
 import postgres
@@ -21,12 +23,16 @@ def key_of(device: str, ts_ms: int) -> int:
 
 
 def in_history(cluster: Cluster, devices: range, since_ms: int) -> set[int]:
-    found, nodes = set(), cluster.running()
-    for number in devices:
+    nodes = cluster.running()
+
+    def of_device(number: int) -> list[int]:
         path = f"/api/v1/devices/dev-{number}/track?limit=10000&since={since_ms}"
-        track = json.loads(cluster.servers.ask(nodes[number % len(nodes)], path))["data"]
-        found |= {number << TIME_BITS | position["ts"] for position in track}
-    return found
+        track = cluster.servers.ask(nodes[number % len(nodes)], path)
+        # To parse millions of positions would take longer than to drive them.
+        return [number << TIME_BITS | int(ts) for ts in re.findall(r'"ts": ?(\d+)', track)]
+
+    with ThreadPoolExecutor(len(nodes)) as pool:
+        return set(itertools.chain.from_iterable(pool.map(of_device, devices)))
 
 
 def in_postgresql(url: str) -> set[int]:

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 
 from fleet_day.cluster import Cluster, cpu_seconds
 
-# Devices of one process. Many systems allow a process no more than 20,000 files.
-DEVICES_MAX = 17_000
+# Connections of one process. Many systems allow a process no more than 20,000 files.
+CONNECTIONS_MAX = 17_000
 SUBSCRIBE_TIMEOUT_S = 60
 # Size of a position in a file of `meridian-bench fleet-day --record`.
 POSITION_BYTES = 8
@@ -134,7 +134,7 @@ def recorded(files: list[pathlib.Path]) -> set[int]:
 
 
 @contextlib.contextmanager
-def running(command: list[str], cluster: Cluster, devices: int,
+def running(command: list[str], cluster: Cluster, connections: int,
             consumer: Consumer | None) -> Iterator[Load]:
     """`command` has the options that the devices and the consumer have in common."""
     servers = cluster.servers
@@ -149,9 +149,9 @@ def running(command: list[str], cluster: Cluster, devices: int,
             # A position from before the subscription would count as missing.
             load.wait_for_subscriptions(len(consumer.names()) * len(consumer.filters))
         command += ["--brokers", ",".join(addresses)]
-        processes = -(-devices // DEVICES_MAX)
+        processes = -(-connections // CONNECTIONS_MAX)
         for number in range(processes):
-            first, end = number * devices // processes, (number + 1) * devices // processes
+            first, end = (at * connections // processes for at in (number, number + 1))
             load.acknowledged_files.append(servers.folder / f"acknowledged-{number}")
             load.start([*command, "--first", str(first), "--devices", str(end - first),
                         "--record", str(load.acknowledged_files[-1])])

@@ -30,6 +30,8 @@ class Span:
     online: int = 0
     megabytes: float = 0
     figures: Figures = dataclasses.field(default_factory=Figures)
+    # For a whole phase: how often connections have ended, leaders have changed, and the like.
+    disturbances: int = 0
 
     def rate(self, kind: str) -> float:
         return self.figures.total(kind) / self.seconds
@@ -112,12 +114,16 @@ class Timeline:
                   "connections of the consumer ended": span.figures.counts["consumer_ended"],
                   "failed attempts to connect": span.figures.counts["refused"],
                   "changes of leaders": self.cluster.terms() - terms,
-                  "`deviceOffline`": sum(count - offline.get(pid, 0) for pid, count in alerts),
-                  'nodes say "overloaded"': sum(self.cluster.metric(OVERLOADED).values())}
+                  "`deviceOffline`": sum(count - offline.get(pid, 0) for pid, count in alerts)}
+        span.disturbances = round(sum(counts.values()))
+        counts['nodes say "overloaded"'] = self.overloaded_nodes()
         remarks += [f"{count:,.0f} {what}" for what, count in counts.items() if count]
         for text, count in (self.cluster.warnings() - warnings).items():
             print(f"{'':9}{name}: {count} × {text}", file=sys.stderr)
         self.phases.append((span, "; ".join(remarks)))
+
+    def overloaded_nodes(self) -> int:
+        return round(sum(self.cluster.metric(OVERLOADED).values()))
 
     def print_table(self) -> None:
         print_head(["phase"], ["s", "connected", "connects/s", "positions/s", "PUBACK p50, ms",

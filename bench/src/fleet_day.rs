@@ -52,12 +52,15 @@ pub(crate) struct FleetOptions {
     /// Sessions of the consumer. Each subscribes to all of its topic filters.
     #[arg(long, default_value_t = 1)]
     members: u32,
-    /// Number of the first device.
+    /// Number of the first connection.
     #[arg(long, default_value_t = 0)]
     first: u32,
-    /// Number of devices.
+    /// Number of connections.
     #[arg(long, default_value_t = 1000)]
     devices: u32,
+    /// Devices that share each connection, as behind a gateway. They send in turns.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    sharing: u32,
     /// Milliseconds between two positions of a device.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     interval_ms: u64,

@@ -1,5 +1,6 @@
 //! One tracker: it has its own connection and a persistent session with one subscription, keeps
-//! each position until its PUBACK, and connects again to any node.
+//! each position until its PUBACK, and connects again to any node. With `--sharing`, it is the
+//! gateway of several devices.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,6 +26,7 @@ const RECONNECT_DELAY_MS: std::ops::Range<u64> = 1000..10_000;
 const READ_BYTES: usize = 64;
 
 struct StoredPosition {
+    device: u32,
     id: u16,
     ts_ms: u64,
     due: Instant,
@@ -37,8 +39,9 @@ struct Tracker {
     number: u32,
     plan: watch::Receiver<Plan>,
     random: Rng,
-    route: Route,
-    /// When the next position is taken, and the time since the one before.
+    /// Its devices with their numbers. The first one sends next.
+    routes: VecDeque<(u32, Route)>,
+    /// When the next position is taken, and the time between two of one device.
     due: Instant,
     interval: Duration,
     /// A moment, and the time of the device's clock at it.
@@ -56,12 +59,15 @@ pub(super) async fn run(fleet: Arc<Fleet>, number: u32, plan: watch::Receiver<Pl
     let share = f64::from(number - options.first) / f64::from(options.devices);
     sleep(Duration::from_secs(options.ramp_seconds).mul_f64(share)).await;
     let mut broker = options.brokers[(number / REGIONS) as usize % options.brokers.len()];
+    let devices = number * options.sharing..(number + 1) * options.sharing;
     let mut tracker = Tracker {
         fleet: Arc::clone(&fleet),
         number,
         plan,
-        route: Route::new(number % REGIONS, &mut random),
-        due: Instant::now() + interval.mul_f64(random.f64()),
+        routes: devices
+            .map(|device| (device, Route::new(device % REGIONS, &mut random)))
+            .collect(),
+        due: Instant::now() + interval.mul_f64(random.f64()) / options.sharing,
         interval,
         random,
         clock: (Instant::now(), fleet.clock_ms()),
@@ -74,11 +80,11 @@ pub(super) async fn run(fleet: Arc<Fleet>, number: u32, plan: watch::Receiver<Pl
         match Box::pin(fleet.connect(&name, number, broker)).await {
             Ok(client) => {
                 fleet.tally.delay("connect", begun.elapsed());
-                fleet.tally.add_online(1);
+                fleet.tally.add_online(options.sharing.into());
                 if tracker.serve(client, &name).await.is_err() {
                     fleet.tally.count("ended");
                 }
-                fleet.tally.add_online(-1);
+                fleet.tally.add_online(-i64::from(options.sharing));
             }
             Err(_) => fleet.tally.count("refused"),
         }
@@ -96,7 +102,6 @@ impl Tracker {
     /// Sends positions until the tracker has no network. An error: the broker ended the connection.
     async fn serve(&mut self, mut client: Client, name: &str) -> io::Result<()> {
         let (region, connected) = (self.number % REGIONS, Instant::now());
-        let topic = format!("gps/r{region}/{name}/position");
         if !self.is_subscribed || !client.has_session() {
             client.request_subscription(&format!("cmd/r{region}/{name}/#"), QoS::AtLeastOnce)?;
         }
@@ -104,7 +109,9 @@ impl Tracker {
         while self.plan.borrow().has_network(self.number) {
             self.take_positions();
             for position in self.stored.iter_mut().take(INFLIGHT_MAX).skip(inflight) {
-                let mut publish = Publish::new(&topic, QoS::AtLeastOnce, position.payload.clone());
+                let device = position.device;
+                let topic = format!("gps/r{}/dev-{device}/position", device % REGIONS);
+                let mut publish = Publish::new(topic, QoS::AtLeastOnce, position.payload.clone());
                 publish.pkid = position.id;
                 publish.dup = std::mem::replace(&mut position.was_sent, true);
                 client.publish(&publish)?;
@@ -131,18 +138,21 @@ impl Tracker {
             let ts_ms = self.clock.1 + (self.due - self.clock.0).as_millis() as u64;
             let elapsed_s = self.interval.as_secs_f64();
             self.last_id = self.last_id % 60_000 + 1;
+            let (device, route) = &mut self.routes[0];
             self.stored.push_back(StoredPosition {
+                device: *device,
                 id: self.last_id,
                 ts_ms,
                 due: self.due,
-                payload: self.route.advance(ts_ms, elapsed_s, &mut self.random),
+                payload: route.advance(ts_ms, elapsed_s, &mut self.random),
                 was_sent: false,
             });
+            self.routes.rotate_left(1);
             self.fleet.tally.count("taken");
             // After a change of the interval, the devices spread evenly over the new one.
             let is_changed = self.interval != plan.interval;
             let extra = if is_changed { self.random.f64() } else { 0.0 };
-            self.due += plan.interval.mul_f64(1.0 + extra);
+            self.due += plan.interval.mul_f64(1.0 + extra) / self.fleet.options.sharing;
             self.interval = plan.interval;
         }
     }
@@ -163,7 +173,7 @@ impl Tracker {
         // The delay counts from when the position was due, so that a stalled broker cannot hide it.
         let tally = &self.fleet.tally;
         tally.delay("puback", position.due.max(connected).elapsed());
-        tally.position(self.number, position.ts_ms);
+        tally.position(position.device, position.ts_ms);
         Ok(true)
     }
 }

@@ -1,0 +1,52 @@
+"""The overload campaign: the devices send more than the nodes can take, which must break nothing."""
+
+from collections.abc import Callable
+
+from fleet_day.timeline import Span, Timeline
+
+OVERLOAD_S = 60
+# Longest time for the positions that the devices have stored. Until then, the load is not normal.
+STORED_S = 600
+# The limits: the share of the best rate, the time back to normal, and the growth of memory.
+RATE_SHARE_MIN, NORMAL_S, MEMORY_FACTOR_MAX = 0.9, 60, 1.25
+# The nodes are behind if they acknowledge less than this share of the offered positions.
+BEHIND_SHARE = 0.8
+
+
+def run(timeline: Timeline, interval_s: int, factors: list[float],
+        is_normal: Callable[[Span], bool]) -> list[str]:
+    """Raises the load by each of the factors in turn. Returns what the nodes have done wrong."""
+    failures, first = [], len(timeline.phases)
+    best_rate, megabytes_max = 0.0, None
+    for factor in sorted(factors):
+        timeline.load.order(f"interval {round(1000 * interval_s / factor)}")
+        # A device takes the new interval with its next position.
+        timeline.wait(interval_s)
+        with timeline.phase(f"load × {factor:g}"):
+            timeline.wait(OVERLOAD_S)
+        span, _ = timeline.phases[-1]
+        rate, offered = span.rate("puback"), span.online * factor / interval_s
+        best_rate = max(rate, best_rate)
+        if rate < RATE_SHARE_MIN * best_rate:
+            failures.append(f"{span.name}: the rate fell to {rate / best_rate:.0%} of the best one")
+        if rate < BEHIND_SHARE * offered:
+            megabytes_max = megabytes_max or MEMORY_FACTOR_MAX * span.megabytes
+            if span.megabytes > megabytes_max:
+                failures.append(f"{span.name}: memory grew to {span.megabytes:,.0f} MB")
+            if timeline.overloaded_nodes() == 0:
+                failures.append(f'{span.name}: no node says "overloaded"')
+    with timeline.phase("stored positions"):
+        timeline.load.order(f"interval {1000 * interval_s}")
+        timeline.wait(STORED_S, is_normal)
+
+    def has_recovered(second: Span) -> bool:
+        return is_normal(second) and timeline.overloaded_nodes() == 0
+
+    with timeline.phase("recovery") as remarks:
+        timeline.wait(NORMAL_S, has_recovered)
+        if megabytes_max is None:
+            remarks.append("the brokers were never far behind: choose a higher --overload")
+    if not has_recovered(timeline.samples[-1]):
+        failures.append(f"the nodes were not back to normal after {NORMAL_S} s")
+    return failures + [f"{span.name}: {remarks}" for span, remarks in timeline.phases[first:]
+                       if span.disturbances]
