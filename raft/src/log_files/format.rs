@@ -28,6 +28,8 @@ const MAGIC: &[u8; 8] = b"MRDNLOG1";
 pub(super) const HEADER_BYTES: usize = 36;
 /// Bytes of a frame before its records.
 pub(super) const FRAME_HEAD_BYTES: usize = 24;
+/// Room that a new frame keeps behind its last record.
+const TAIL_BYTES: usize = 1 << 10;
 /// Bytes of a record beside its name and its value.
 pub(super) const RECORD_HEAD_BYTES: usize = 17;
 /// The first byte of each salt. It is rare in payloads, so the search for frames is fast.
@@ -202,6 +204,8 @@ impl NewFrame {
             let length = u32::try_from(length).expect("a message between nodes is far smaller");
             self.0.put_u32_le(length);
         }
+        // Otherwise a mark or the checksum behind a large value would copy the whole frame.
+        self.0.reserve(name.len() + value.len() + TAIL_BYTES);
         self.0.extend_from_slice(name.as_bytes());
         self.0.extend_from_slice(value);
     }
