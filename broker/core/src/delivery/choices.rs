@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::dispatch::Dispatch;
 use super::homes::{Home, propose};
 use super::items::{ItemContent, LoggedMessage, RefPolicy, SessionItem};
-use super::moving_groups::MovingGroups;
+use super::moving_groups::{MovingGroups, is_cut_off};
 use super::parts::place;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Division, MessageSource, Recipient, Route, Subscriptions};
@@ -208,7 +208,14 @@ impl NewChoices {
         let subscriptions = &chooser.dispatch.subscriptions;
         let may_wait = is_ref && chooser.dispatch.offline_queue.keeps_all_refs();
         let is_divided = is_ref && Division::covers(message);
-        while !members.is_empty() {
+        let mut cut_off: Vec<_> = members
+            .extract_if(.., |it| is_cut_off(chooser.shards, it))
+            .collect();
+        while !members.is_empty() || !cut_off.is_empty() {
+            // The event waits for a home that is down only if no other member can take it.
+            if members.is_empty() {
+                members.append(&mut cut_off);
+            }
             let division = is_divided
                 .then(|| subscriptions.division(&members, may_wait))
                 .flatten();

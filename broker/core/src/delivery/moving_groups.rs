@@ -20,6 +20,22 @@ const MOVE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Groups whose last division is remembered. Forgetting one costs only a longer search.
 const DIVISIONS_MAX: usize = 1024;
 
+/// The homes that may have references, and are not down. A group does not wait for the others.
+pub(super) fn working_homes<'a>(
+    shards: &'a Shards,
+    subscriptions: &Subscriptions,
+) -> Vec<&'a Shard> {
+    let mut homes = subscribed_homes(shards, subscriptions);
+    homes.retain(|home| !home.is_down());
+    homes
+}
+
+/// Whether `member` needs a queue in a home that is down.
+pub(super) fn is_cut_off(shards: &Shards, member: &Route) -> bool {
+    let home = member.session.home.and_then(|home| shards.find(home.shard));
+    member.options.qos > QoS::AtMostOnce && home.is_some_and(|home| home.is_down())
+}
+
 /// The groups with orphans of one source.
 #[derive(Default)]
 pub(super) struct MovingGroups {
@@ -99,8 +115,9 @@ impl MovingGroups {
         if is_same && in_round.is_some() || self.groups.contains_key(group) {
             return;
         }
+        let works = |home: &ShardIndex| !shards.get(*home).is_down();
         let on_its_way = || {
-            let mut chosen = self.chosen.keys();
+            let mut chosen = self.chosen.keys().filter(|it| works(&it.home));
             Some(
                 chosen
                     .find(|it| it.group == group && ![0, division].contains(&it.division))?
@@ -115,20 +132,20 @@ impl MovingGroups {
         let in_queue = || {
             if is_same {
                 return subscriptions.members(&member.filter).iter().find_map(|it| {
-                    let home = it.session.home?.shard;
+                    let home = it.session.home.map(|home| home.shard).filter(works)?;
                     let state = shards.get(home).state.lock();
                     has_other(state.session(&it.session.client_id)?).then_some(home)
                 });
             }
             // A member that has just left is no longer among the subscriptions.
-            let mut homes = subscribed_homes(shards, subscriptions).into_iter();
+            let mut homes = working_homes(shards, subscriptions).into_iter();
             Some(
                 homes
                     .find(|home| home.state.lock().log_readers().any(has_other))?
                     .index,
             )
         };
-        if let Some(home) = in_round.or_else(on_its_way).or_else(in_queue) {
+        if let Some(home) = in_round.filter(works).or_else(on_its_way).or_else(in_queue) {
             self.groups.insert(group.to_owned(), home);
         } else {
             let home = member.session.home.map(|home| home.shard);
@@ -145,7 +162,7 @@ impl MovingGroups {
         source: &Shard,
     ) -> bool {
         let before = self.groups.len();
-        for home in subscribed_homes(shards, subscriptions) {
+        for home in working_homes(shards, subscriptions) {
             for kind in home.state.lock().orphans().kinds() {
                 if kind.source == source.name && !self.groups.contains_key(&kind.group) {
                     self.groups.insert(kind.group.clone(), home.index);
@@ -153,7 +170,11 @@ impl MovingGroups {
             }
         }
         for member in self.chosen.keys() {
-            let state = shards.get(member.home).state.lock();
+            let home = shards.get(member.home);
+            if home.is_down() {
+                continue;
+            }
+            let state = home.state.lock();
             if !state
                 .session(&member.client_id)
                 .is_some_and(|it| member.is_present_in(it))
@@ -171,7 +192,7 @@ impl MovingGroups {
         subscriptions: &Subscriptions,
         source: &Shard,
     ) {
-        let homes = subscribed_homes(shards, subscriptions);
+        let homes = working_homes(shards, subscriptions);
         let oldest = |home: &&Shard| home.state.lock().orphans().oldest_offset(&source.name);
         let have_moved = || homes.iter().all(|home| oldest(home).is_none());
         let deadline = runtime::now() + MOVE_TIMEOUT;

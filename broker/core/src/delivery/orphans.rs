@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::dispatch::Dispatch;
 use super::homes::{RETRY_DELAY, subscribed_homes};
 use super::items::{ItemContent, LoggedMessage, SessionItem, pack};
+use super::moving_groups::{is_cut_off, working_homes};
 use super::recalls::Recalls;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Division, Recipient, Route, Subscriptions};
@@ -40,13 +41,14 @@ pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
     loop {
         orphaned.mark_unchanged();
         let homes = subscribed_homes(shards, &dispatch.subscriptions);
-        let mut groups = groups_with_orphans(&homes, source);
-        if groups.is_empty() {
+        if groups_with_orphans(&homes, source).is_empty() {
             recalls = Recalls::default();
             let _never_closed = orphaned.changed().await;
             continue;
         }
-        leave_out_blocked(shards, &dispatch.subscriptions, source, &mut groups);
+        let homes = working_homes(shards, &dispatch.subscriptions);
+        let mut groups = groups_with_orphans(&homes, source);
+        leave_out_blocked(shards, &dispatch.subscriptions, &mut groups);
         if groups.is_empty() || !knows_members(shards, dispatch, &groups).await {
             runtime::sleep(RETRY_DELAY).await;
             continue;
@@ -55,7 +57,12 @@ pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
         let revisions = dispatch.subscriptions.homes();
         let members: MembersByGroup = groups
             .iter()
-            .map(|it| (it.clone(), members_of(&dispatch.subscriptions, it)))
+            .map(|it| {
+                (
+                    it.clone(),
+                    next_members(shards, &dispatch.subscriptions, it),
+                )
+            })
             .collect();
         let step = OrphanStep::new(dispatch, &members, revisions);
         let divisions = step
@@ -89,25 +96,30 @@ fn groups_with_orphans(homes: &[&Shard], source: &Shard) -> BTreeSet<String> {
     groups
 }
 
-/// Removes the groups that need a home which is down, so that they do not stop the others. A group
-/// without known members may have one in any home.
+/// Removes the groups whose members are all in homes that are down, so that they do not stop the
+/// others. A group without known members may have one in any home.
 fn leave_out_blocked(
     shards: &Shards,
     subscriptions: &Subscriptions,
-    source: &Shard,
     groups: &mut BTreeSet<String>,
 ) {
-    for down in shards
+    if shards
         .iter()
-        .filter(|it| it.is_down() && shards.may_have_sessions(it))
+        .any(|it| it.is_down() && shards.may_have_sessions(it))
     {
-        let orphaned = groups_with_orphans(&[down], source);
-        let is_there = |it: &Arc<Route>| it.session.home.is_some_and(|at| at.shard == down.index);
         groups.retain(|group| {
             let members = members_of(subscriptions, group);
-            !(orphaned.contains(group) || members.is_empty() || members.iter().any(is_there))
+            members.iter().any(|it| !is_cut_off(shards, it))
         });
     }
+}
+
+/// The members that get the orphans of `group`. If all are cut off, they stay, because a group
+/// without members loses its orphans.
+fn next_members(shards: &Shards, subscriptions: &Subscriptions, group: &str) -> Vec<Arc<Route>> {
+    let members = members_of(subscriptions, group).into_iter();
+    let (cut_off, others): (Vec<_>, Vec<_>) = members.partition(|it| is_cut_off(shards, it));
+    if others.is_empty() { cut_off } else { others }
 }
 
 struct Orphan {
@@ -154,13 +166,14 @@ async fn move_orphans(
     };
     // A recall must not cost events for which the queues had room.
     let is_recall = orphans.iter().any(|orphan| orphan.event.kind.recalled);
-    let mut done: BTreeMap<ShardIndex, log::Reassign> = BTreeMap::new();
+    let mut moves = Vec::new();
     for (orphan, (_, event)) in orphans.iter().zip(events) {
-        match event.filter(|event| orphan.event.means(event)) {
-            Some(event) => step.choose(&orphan.event, &event),
-            None => dispatch.count_dropped(DropReason::TooFarBehind, 1),
+        let event = event.filter(|event| orphan.event.means(event));
+        if event.is_none() {
+            dispatch.count_dropped(DropReason::TooFarBehind, 1);
         }
-        done.entry(orphan.home).or_default().done.push(orphan.seq);
+        let to = event.and_then(|event| step.choose(&orphan.event, &event));
+        moves.push((orphan, to));
     }
     let additions = step.items.into_iter().map(|(home, items)| {
         let reassign = log::Reassign {
@@ -173,16 +186,19 @@ async fn move_orphans(
     });
     let commit = |(home, reassign)| async move {
         let home = shards.get(home);
-        home.unless_down(commit(home, reassign)).await == Some(true)
+        let is_committed = home.unless_down(commit(home, reassign)).await == Some(true);
+        (!is_committed).then_some(home.index)
     };
-    let are_added = join_all(additions.map(commit))
-        .await
-        .into_iter()
-        .all(|it| it);
-    if are_added {
-        join_all(done.into_iter().map(commit)).await;
+    let failed = join_all(additions.map(commit)).await;
+    let failed: BTreeSet<ShardIndex> = failed.into_iter().flatten().collect();
+    let mut done: BTreeMap<ShardIndex, log::Reassign> = BTreeMap::new();
+    for (orphan, to) in moves {
+        if to.is_none_or(|to| !failed.contains(&to)) {
+            done.entry(orphan.home).or_default().done.push(orphan.seq);
+        }
     }
-    are_added
+    join_all(done.into_iter().map(commit)).await;
+    failed.is_empty()
 }
 
 /// Returns false if the home was removed. It waits without a time limit: a command with an unknown
@@ -263,16 +279,16 @@ impl<'a> OrphanStep<'a> {
         }
     }
 
-    fn choose(&mut self, orphan: &EventRef, event: &log::Event) {
+    /// Returns the home that has to add the event to a queue, if there is one.
+    fn choose(&mut self, orphan: &EventRef, event: &log::Event) -> Option<ShardIndex> {
         let (kind, subscriptions) = (&orphan.kind, &self.dispatch.subscriptions);
         // An erased event has no message.
-        let Some(envelope) = RoutedMessage::envelope(event, kind.protobuf) else {
-            return;
-        };
+        let envelope = RoutedMessage::envelope(event, kind.protobuf)?;
         let members = &self.members[&kind.group];
         if members.is_empty() {
-            return metrics::counter!("meridian_messages_dropped_total", "reason" => "no_member")
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "no_member")
                 .increment(1);
+            return None;
         }
         metrics::counter!("meridian_messages_redelivered_total").increment(1);
         let may_wait = self.dispatch.offline_queue.keeps_all_refs();
@@ -298,10 +314,13 @@ impl<'a> OrphanStep<'a> {
                     Arc::make_mut(&mut event.kind).division = division;
                 }
                 self.items.entry(home.shard).or_default().push(item);
+                Some(home.shard)
             }
-            None => self
-                .dispatch
-                .send_anywhere(&message.whole(subscriptions), to),
+            None => {
+                self.dispatch
+                    .send_anywhere(&message.whole(subscriptions), to);
+                None
+            }
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn is_outdated(kind: &log::RefKind, division: u64) -> bool {
     kind.recalled || kind.division != division
 }
 
-/// The groups of one source that wait for their members, each with the beginning of its wait.
+/// The groups of one source that wait for their members, each with the time of its last recall.
 #[derive(Default)]
 pub(super) struct Recalls(BTreeMap<String, Instant>);
 
@@ -52,15 +52,14 @@ impl Recalls {
         let before = std::mem::take(&mut self.0);
         for (group, division) in divisions {
             let since = before.get(group).copied().unwrap_or_else(runtime::now);
-            let is_overdue = runtime::since(since) >= ACKNOWLEDGE_TIMEOUT;
-            let recall = GroupRecall {
+            let mut recall = GroupRecall {
                 source,
                 group,
                 division,
-                is_overdue,
+                since,
             };
             if !recall.advance(homes).await {
-                self.0.insert(group.to_owned(), since);
+                self.0.insert(group.to_owned(), recall.since);
             }
         }
     }
@@ -75,12 +74,13 @@ struct GroupRecall<'a> {
     source: &'a Shard,
     group: &'a str,
     division: u64,
-    is_overdue: bool,
+    /// When references were last found that were not recalled yet.
+    since: Instant,
 }
 
 impl GroupRecall<'_> {
     /// Returns whether nothing was left to recall.
-    async fn advance(&self, homes: &[&Shard]) -> bool {
+    async fn advance(&mut self, homes: &[&Shard]) -> bool {
         // A reference that reached its queue after the recall would overtake the recalled ones.
         if homes
             .iter()
@@ -124,7 +124,7 @@ impl GroupRecall<'_> {
     }
 
     /// The next recalls for the queues in `home`, or `None` if the group need not wait for them.
-    fn due_in(&self, home: &Shard) -> Option<Vec<log::Recall>> {
+    fn due_in(&mut self, home: &Shard) -> Option<Vec<log::Recall>> {
         if home.is_down() {
             return None;
         }
@@ -134,14 +134,18 @@ impl GroupRecall<'_> {
             .filter(|it| it.has_subscription(self.group))
         {
             let kinds = divided_kinds(session, &self.source.name, self.group);
-            let mut outdated = kinds
+            let outdated: Vec<_> = kinds
                 .filter(|kind| is_outdated(kind, self.division))
-                .peekable();
-            if outdated.peek().is_none() {
+                .collect();
+            if outdated.is_empty() {
                 continue;
             }
-            let takes_sent = self.is_overdue || !session.record.connected;
-            let due = outdated.filter(|kind| takes_sent || !kind.recalled);
+            if outdated.iter().any(|kind| !kind.recalled) {
+                self.since = runtime::now();
+            }
+            let is_overdue = runtime::since(self.since) >= ACKNOWLEDGE_TIMEOUT;
+            let takes_sent = is_overdue || !session.record.connected;
+            let due = outdated.iter().filter(|kind| takes_sent || !kind.recalled);
             let divisions: BTreeSet<u64> = due.map(|kind| kind.division).collect();
             let all: &mut Vec<_> = recalls.get_or_insert_default();
             all.extend(divisions.into_iter().map(|division| log::Recall {
@@ -150,7 +154,7 @@ impl GroupRecall<'_> {
                 source: self.source.name.clone(),
                 group: self.group.to_owned(),
                 division,
-                is_overdue: self.is_overdue,
+                is_overdue,
             }));
             all.truncate(RECALLS_MAX);
         }

@@ -198,7 +198,10 @@ impl RefExpiry<'_> {
             let share = offline_queue.budget.room_for_copies(session);
             (room, room_bytes) = (room.min(share / COPY_OVERHEAD_BYTES), room_bytes.min(share));
         }
-        let mut copied = session.refs.oldest(name, room.min(COPIES_MAX) as usize);
+        let count = room.min(COPIES_MAX) as usize;
+        let mut copied = session
+            .refs
+            .oldest_where(name, count, |_, kind| !kind.recalled);
         copied.retain(|(_, event)| event.offset.0 < copy_below);
         let is_losing = oldest.0 < bounds.lost_below;
         let command = log::ExpireRefs {

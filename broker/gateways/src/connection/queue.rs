@@ -65,6 +65,8 @@ pub(super) struct QueueProgress {
     events: QueuedEvents,
     notice: LossNotice,
     parked: ParkedShards,
+    /// The last reference that the log was asked to park, or 0.
+    parked_at: u64,
     /// Whether the connection has looked for recalled and parked references since it was woken.
     has_looked: bool,
 }
@@ -174,7 +176,7 @@ impl QueueProgress {
             return false;
         }
         let now = runtime::now();
-        if !self.events.poll(now) {
+        if self.settlement.parks() || !self.events.poll(now) {
             return false;
         }
         let next = link.logged.and_then(|logged| {
@@ -194,8 +196,8 @@ impl QueueProgress {
         };
         self.more = entries.len() == PAGE_MAX;
         self.settlement.hold(is_held);
-        if entries.is_empty() && self.taken == 0 && self.settlement.is_held_in_vain() {
-            // The log has refused acknowledgements. The next connection sends their messages again.
+        if self.lacks_report(&entries) {
+            // The next connection sends the messages again, and a late report cannot park them.
             scope.disconnect_unavailable();
             return true;
         }
@@ -217,6 +219,14 @@ impl QueueProgress {
             self.more = true;
         }
         self.high > before || notice.is_some() || self.settlement.parks()
+    }
+
+    /// Whether the next `entries` show that the log has not applied an awaited report.
+    fn lacks_report(&self, entries: &[(u64, QueueItem)]) -> bool {
+        match entries.first() {
+            Some((seq, item)) => *seq == self.parked_at && matches!(item, QueueItem::Ref(_)),
+            None => self.taken == 0 && self.settlement.is_held_in_vain(),
+        }
     }
 
     fn hand_to_session(
@@ -351,6 +361,7 @@ impl QueueProgress {
             // The connection stays at this entry until the log has parked it, so that no later
             // event of the shard overtakes it.
             EventLookup::Unreachable => {
+                self.parked_at = seq;
                 self.settlement
                     .next()
                     .parked

@@ -20,6 +20,8 @@ pub(super) struct Settlement {
     awaited: u32,
     /// Whether it will not be told that of the last report.
     is_last_unconfirmed: bool,
+    /// Whether one of the awaited reports may park references.
+    is_parking: bool,
     /// Whether further entries may be sent only when the log has settled some.
     pub(super) is_held: bool,
 }
@@ -51,22 +53,26 @@ impl Settlement {
         self.is_held && self.next.is_none() && self.awaited == 0
     }
 
-    /// Whether the next report parks references.
+    /// Whether a report parks references, and its outcome is not known yet.
     pub(super) fn parks(&self) -> bool {
-        self.next
-            .as_ref()
-            .is_some_and(|next| !next.0.parked.is_empty())
+        self.is_parking
+            || self
+                .next
+                .as_ref()
+                .is_some_and(|next| !next.0.parked.is_empty())
     }
 
     /// Takes the next report, if there is one.
     pub(super) fn take(&mut self, link: &AcceptedClient) -> Option<ShardSubmission> {
         let (settle, ids) = *self.next.take()?;
+        let parks = !settle.parked.is_empty();
         let command = log::command::Body::Settle(log::Settle {
             client_id: link.client_id.as_str().to_owned(),
             session_epoch: link.logged?.epoch.0,
             ..settle
         });
-        self.is_last_unconfirmed = ids.is_empty() && !self.is_held;
+        self.is_last_unconfirmed = ids.is_empty() && !self.is_held && !parks;
+        self.is_parking |= parks;
         let waiter = if self.is_last_unconfirmed {
             Waiter::None
         } else {
@@ -79,8 +85,12 @@ impl Settlement {
         };
         let proposal = Proposal {
             command,
-            // Positions in the queue are never reused, so a late copy does no harm.
-            connection: None,
+            // Positions in the queue are never reused, so a late report harms only if it parks.
+            connection: if parks {
+                link.connection_in_log()
+            } else {
+                None
+            },
             waiter,
         };
         Some(ShardSubmission::Command(link.home, Box::new(proposal)))
@@ -89,6 +99,8 @@ impl Settlement {
     /// The outcome of an awaited report is known. Returns whether the queue has waited for it.
     pub(super) fn confirmed(&mut self) -> bool {
         self.awaited = self.awaited.saturating_sub(1);
-        self.is_held
+        let has_waited = self.is_held || self.is_parking;
+        self.is_parking &= self.awaited > 0;
+        has_waited
     }
 }

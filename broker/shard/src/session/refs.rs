@@ -47,6 +47,18 @@ impl StoredSessions {
         Some(result)
     }
 
+    /// Whether `command` parks references for a connection that no longer has the session. The
+    /// next one may have sent them.
+    pub(crate) fn is_late_park(&self, command: &log::Command) -> bool {
+        let (Some(log::command::Body::Settle(settle)), Some(from)) =
+            (&command.body, &command.connection)
+        else {
+            return false;
+        };
+        let has_other = |it: &StoredSession| it.record.connection_epoch != from.connection_epoch;
+        !settle.parked.is_empty() && self.get(&settle.client_id).is_some_and(has_other)
+    }
+
     /// Adds the references of `item`.
     pub(super) fn enqueue_refs(
         &mut self,
@@ -88,11 +100,14 @@ impl StoredSessions {
         let change = |session: &mut StoredSession, _: &mut Orphans| {
             // The shard is back, and a copy needs a sequence number that a connection reaches.
             session.unpark(&expire.source, writes, effects);
+            // The connection may have returned these already, and would never send their copies.
+            let last = expire.copies.keys().copied().max().unwrap_or(0);
+            let recalled = session.refs.recalled_upto(last);
             let seqs: Vec<u64> = expire
                 .copies
                 .keys()
                 .copied()
-                .filter(|seq| *seq < PARKED_FROM)
+                .filter(|seq| *seq < PARKED_FROM && !recalled.contains(seq))
                 .collect();
             for (seq, event) in session.take_refs(&seqs, writes) {
                 let copy = expire.copies.remove(&seq).unwrap_or_default();

@@ -299,6 +299,60 @@ fn a_recall_leaves_a_connected_member_what_it_may_have_got_until_that_is_overdue
 }
 
 #[test]
+fn a_returned_reference_becomes_an_orphan_although_a_copy_was_planned_before_its_recall() {
+    let mut consumer = Consumer::new();
+    let (wanted, session_epoch) = (event("a", GROUP, 7), consumer.opened.epoch.0);
+    let copy = wanted.to_copy(Some(log::Message {
+        topic: "t".into(),
+        ..Default::default()
+    }));
+    consumer.add(&[wanted]);
+    let recall = log::Recall {
+        client_id: "c".into(),
+        session_epoch,
+        source: "a".into(),
+        group: GROUP.into(),
+        ..Default::default()
+    };
+    consumer.shard.apply(Body::Reassign(log::Reassign {
+        recalls: vec![recall],
+        ..Default::default()
+    }));
+    let expire = log::ExpireRefs {
+        client_id: "c".into(),
+        session_epoch,
+        source: "a".into(),
+        copies: [(1, copy)].into(),
+        ..Default::default()
+    };
+    assert_eq!(consumer.shard.apply(Body::ExpireRefs(expire)), Reply::Done);
+    consumer.settle(log::Settle {
+        returned: vec![1],
+        settled: vec![1],
+        ..Default::default()
+    });
+    assert_eq!(consumer.orphans(), [7]);
+}
+
+#[test]
+fn only_the_newest_connection_parks_references() {
+    let mut consumer = Consumer::new();
+    consumer.add(&[event("a", "", 1)]);
+    let old = consumer.opened.connection_epoch.0;
+    let new = consumer.shard.open(session(60)).connection_epoch.0;
+    for (connection, parked) in [(old, 0), (new, 1)] {
+        let park = Body::Settle(log::Settle {
+            client_id: "c".into(),
+            session_epoch: consumer.opened.epoch.0,
+            parked: [("a".to_owned(), 1)].into(),
+            ..Default::default()
+        });
+        consumer.shard.apply_from(Some(connection), park);
+        assert_eq!(consumer.session().refs.parked().len(), parked);
+    }
+}
+
+#[test]
 fn a_replay_ends_only_where_the_handover_can_still_take_over() {
     let mut consumer = Consumer::new();
     let at = |offset| BTreeMap::from([("other".to_owned(), offset)]);
