@@ -93,7 +93,9 @@ impl MemberChooser<'_> {
             parts = self.new_choices(events, moving);
         }
         let below = self.homes.values().map(|home| home.handed).min();
-        let below = below.map_or(0, |below| below.0);
+        // A home that is down may lack events that are deleted.
+        let first = source.state.lock().first_offset();
+        let below = below.map_or(0, |below| below.max(first).0);
         for part in parts.into_iter().filter(|it| !it.run.offsets.is_empty()) {
             let last = Offset(part.run.offsets[part.run.offsets.len() - 1]);
             part.run

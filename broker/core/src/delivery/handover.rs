@@ -36,9 +36,11 @@ use tokio::sync::watch;
 use super::choices::{self, MemberChooser};
 use super::dispatch::Dispatch;
 use super::homes::{
-    Home, RETRY_DELAY, has_sessions, known_position, transfer, wait_for_excerpt, wait_for_sources,
+    EXCERPT_POLL_INTERVAL, Home, RETRY_DELAY, awaits_excerpts, has_sessions, known_position,
+    transfer, wait_for_excerpt, wait_for_sources,
 };
 use super::items::{LoggedMessage, RefPolicy};
+use super::missed_events;
 use super::moving_groups::MovingGroups;
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
@@ -55,6 +57,9 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 const SILENT_MAX: u64 = 4096;
 /// Maximum time for which the next round waits for a home.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
+/// A new leader waits this long for excerpts before it divides a group among the members that it
+/// knows. All other subscribers wait with the group.
+const EXCERPTS_TIMEOUT_MS: i64 = 10_000;
 
 /// Runs the handover of shard `source` while this node leads it, until `stop` is set.
 pub async fn run(
@@ -121,7 +126,10 @@ async fn hand_over(
         if !is_behind {
             tokio::select! {
                 biased;
-                () = wait_for_earlier_messages(shards, shard, handover.idle_homes()) => is_behind = true,
+                down = wait_for_earlier_messages(shards, shard, handover.idle_homes()) => {
+                    down.into_iter().for_each(|home| handover.put_off(home));
+                    is_behind = true;
+                }
                 _ = leads.changed() => {}
                 _ = stop.changed() => {}
             }
@@ -230,12 +238,17 @@ impl<'a> Handover<'a> {
                 place.insert(at.without_subscriptions());
             } else if shards.may_have_sessions(home) {
                 place.insert(Home::UNKNOWN);
-                self.busy.insert(home.index);
-                let known = wait_for_excerpt(shards, source, home);
-                self.transfers
-                    .push(known.map(move |at| (home.index, at)).boxed());
+                self.put_off(home.index);
             }
         }
+    }
+
+    /// Keeps a home busy until it can take the events of this shard, while the others go on.
+    fn put_off(&mut self, home: ShardIndex) {
+        let shards = self.shards;
+        self.busy.insert(home);
+        let ready = wait_for_excerpt(shards, self.source, shards.get(home));
+        self.transfers.push(ready.map(move |at| (home, at)).boxed());
     }
 
     /// A subscription that became known here only now may match events that were processed without
@@ -306,6 +319,12 @@ impl<'a> Handover<'a> {
         }
     }
 
+    fn awaits_members(&self) -> bool {
+        self.dispatch.subscriptions.any_shared()
+            && self.source.leading.led_for_ms() < Some(EXCERPTS_TIMEOUT_MS)
+            && awaits_excerpts(self.shards, self.source)
+    }
+
     /// Processes the next events, and waits a moment for the homes that get messages. `latest` is
     /// the offset after the last event. Returns false if this node stops, or gives up its replica.
     async fn round(&mut self, latest: Offset, stop: &mut watch::Receiver<bool>) -> bool {
@@ -317,6 +336,10 @@ impl<'a> Handover<'a> {
         let subscriptions = &self.dispatch.subscriptions;
         if self.next < latest && !subscriptions.any_queued() && !subscriptions.any_shared() {
             self.next = latest;
+            return true;
+        }
+        if self.awaits_members() {
+            runtime::sleep(EXCERPT_POLL_INTERVAL).await;
             return true;
         }
         let events = match shard.events(self.next, EVENTS_MAX) {
@@ -442,6 +465,7 @@ impl<'a> Handover<'a> {
     ) -> BTreeSet<ShardIndex> {
         let (shards, shard) = (self.shards, self.source);
         let mut round = BTreeSet::new();
+        let first = shard.state.lock().first_offset().min(upto);
         for (&home, at) in &self.homes {
             let mut items = items.by_home.remove(&home).unwrap_or_default();
             if self.busy.contains(&home) {
@@ -457,6 +481,13 @@ impl<'a> Handover<'a> {
             let admitted = self.dispatch.offline_queue.fit(shard, to, &mut items, upto);
             self.dispatch
                 .count_dropped(DropReason::QueueFull, admitted.left_out as u64);
+            if shards.take_refs.load(Ordering::Acquire) {
+                items.extend(missed_events::losses(
+                    shards,
+                    (shard, first),
+                    (to, at.handed),
+                ));
+            }
             let is_silent = items.is_empty() && upto.0.saturating_sub(at.handed.0) < SILENT_MAX;
             if at.handed >= upto || is_silent && !self.must_confirm(home, at, upto) {
                 continue;
@@ -484,10 +515,24 @@ fn last_left(shard: &Shard, shards: &Shards) -> Option<(ShardIndex, Offset)> {
     Some((shards.named(&seal.region)?.index, Offset(seal.offset)))
 }
 
-async fn wait_for_earlier_messages(shards: &Shards, shard: &Shard, homes: Vec<ShardIndex>) {
-    for home in homes {
-        wait_for_sources(shards, shard, shards.get(home)).await;
+/// Calls [`wait_for_sources`] for each of `homes`. Returns those that are down instead.
+async fn wait_for_earlier_messages(
+    shards: &Shards,
+    shard: &Shard,
+    homes: Vec<ShardIndex>,
+) -> Vec<ShardIndex> {
+    let mut down = Vec::new();
+    for index in homes {
+        let home = shards.get(index);
+        if home
+            .unless_down(wait_for_sources(shards, shard, home))
+            .await
+            .is_none()
+        {
+            down.push(index);
+        }
     }
+    down
 }
 
 /// Returns the position of the slowest home that has sessions. Homes without sessions need only new

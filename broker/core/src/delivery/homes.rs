@@ -19,7 +19,7 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Polling interval while the local replica of a home shard catches up.
 pub(super) const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The same while this node has no excerpt of a home shard, which may be down.
-const EXCERPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const EXCERPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum duration of one attempt to bring the local replica of the source shard up to date.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -88,6 +88,15 @@ fn position_of(source: &Shard, home: &Shard) -> Home {
 pub(super) fn known_position(source: &Shard, home: &Shard) -> Option<Home> {
     home.knows_subscribers_of(source.index)
         .then(|| position_of(source, home))
+}
+
+/// Whether a home that is not down may have members of groups that this node does not know yet.
+pub(super) fn awaits_excerpts(shards: &Shards, source: &Shard) -> bool {
+    shards.iter().any(|home| {
+        !home.knows_subscribers_of(source.index)
+            && !home.is_down()
+            && shards.may_have_sessions(home)
+    })
 }
 
 /// Waits until `home` has the messages that the region of `shard` published before it had this

@@ -25,6 +25,7 @@ mod homes;
 mod items;
 mod lag_alarm;
 mod lanes;
+mod missed_events;
 mod moving_groups;
 mod offline_queue;
 mod orphans;

@@ -17,7 +17,7 @@ use meridian_shard::{DropReason, EventRef, log};
 use tokio::sync::oneshot;
 
 use super::dispatch::Dispatch;
-use super::homes::{RETRY_DELAY, subscribed_homes};
+use super::homes::{RETRY_DELAY, awaits_excerpts, subscribed_homes};
 use super::items::{ItemContent, LoggedMessage, SessionItem, pack};
 use super::moving_groups::{is_cut_off, working_homes};
 use super::recalls::Recalls;
@@ -49,7 +49,10 @@ pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
         let homes = working_homes(shards, &dispatch.subscriptions);
         let mut groups = groups_with_orphans(&homes, source);
         leave_out_blocked(shards, &dispatch.subscriptions, &mut groups);
-        if groups.is_empty() || !knows_members(shards, dispatch, &groups).await {
+        if groups.is_empty()
+            || awaits_excerpts(shards, source)
+            || !knows_members(shards, dispatch, &groups).await
+        {
             runtime::sleep(RETRY_DELAY).await;
             continue;
         }

@@ -17,6 +17,7 @@ use super::backlog_budget::COPY_OVERHEAD_BYTES;
 use super::dispatch::Dispatch;
 use super::homes::subscribed_homes;
 use super::lag_alarm::LagAlarm;
+use super::missed_events::GAP_MIN;
 use crate::shards::{
     CommandRefusal, EventLimits, Retention, SessionBounds, Shard, Shards, Unanswered,
 };
@@ -101,8 +102,20 @@ impl RefExpiry<'_> {
         // Read before the queues: references that are added later are to events from here on.
         let mut held = self.source.handed_over.load(Ordering::Acquire);
         let mut oldest = None;
+        // A home that is down keeps the log only up to the quota, like a long queue. The gap must
+        // be long enough for the handover to recognise it as a loss.
+        if self
+            .shards
+            .iter()
+            .any(|home| home.is_down() && self.shards.may_have_sessions(home))
+        {
+            oldest = Some(Offset(held));
+            if self.bounds.lost_below >= held + 2 * GAP_MIN {
+                held = self.bounds.lost_below;
+            }
+        }
         for home in subscribed_homes(self.shards, &self.dispatch.subscriptions) {
-            let state = home.state.lock();
+            let (is_down, state) = (home.is_down(), home.state.lock());
             let mut note = |offset: Option<_>| oldest = offset.into_iter().chain(oldest).min();
             note(state.orphans().oldest_offset(name));
             for session in state.log_readers() {
@@ -112,7 +125,9 @@ impl RefExpiry<'_> {
                         .awaits_shard(name, self.source.index.0.into())
                         .then_some(Offset(0)),
                 );
-                held = (session.refs.oldest_offset(name)).map_or(held, |it| held.min(it.0));
+                // Its connection finds out that the events of its references are gone.
+                let referred = session.refs.oldest_offset(name).filter(|_| !is_down);
+                held = referred.map_or(held, |it| held.min(it.0));
             }
         }
         // Replays and orphans notice by themselves that their events are gone.
@@ -141,6 +156,7 @@ impl RefExpiry<'_> {
             }
         }
         alarm.report(name, &near, &losing);
+        due.retain(|(home, _)| !self.shards.get(*home).is_down());
         let expire = |(home, client): (_, String)| async move {
             if let Err(error) = self.expire(self.shards.get(home), &client).await {
                 tracing::debug!(shard = name, client, %error, "Could not free old events of a session yet");

@@ -138,10 +138,16 @@ impl Shards {
         let map = self.map();
         let mut defaults = map.defaults().filter_map(|default| self.find(default));
         let has_sessions = || shard.state.lock().sessions().next().is_some();
-        map.takes_sessions(shard.index)
+        map.takes_sessions(shard.index) && (shard.has_replica() || self.have_excerpts())
             || shard.excerpt.shards.load(Ordering::Acquire) > 0
             || has_sessions()
             || defaults.any(|default| default.state.lock().points_to(&shard.name))
+    }
+
+    /// Whether no node has release 0.3, which gives no excerpts. Until then, a cluster with light
+    /// nodes has all sessions in the default shards.
+    fn have_excerpts(&self) -> bool {
+        self.take_refs.load(Ordering::Acquire)
     }
 
     /// Like [`Shard::catch_up`], for [`Shard::home_state`].
@@ -171,7 +177,8 @@ impl Shards {
 
     /// Lets the sessions of a replica that is about to be set aside count as its first excerpt.
     pub(crate) fn keep_sessions(&self, shard: &Shard) {
-        if shard.has_replica() && self.may_have_sessions(shard) {
+        let is_followed = self.have_excerpts() || shard.state.lock().session_count() > 0;
+        if is_followed && shard.has_replica() && self.may_have_sessions(shard) {
             let shards = self.map().names().len() as u64;
             shard.excerpt.shards.store(shards, Ordering::Release);
         }

@@ -180,7 +180,7 @@ impl Shards {
             .chain([map.of_client(client_id)]);
         let unknown = homes
             .filter_map(|home| self.find(home))
-            .find(|home| !home.knows_sessions());
+            .find(|home| !home.knows_sessions() && self.may_have_sessions(home));
         unknown.filter(|_| {
             self.home_pointer(client_id).is_none()
                 && !self.has_session(map.default_of_client(client_id), client_id)

@@ -19,8 +19,10 @@ use crate::{keys, log};
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Sessions that are looked at under one lock.
 const PAGE_SESSIONS_MAX: usize = 2048;
-/// A stream ends if its node does not ask while so many bytes are written, or for this time.
-const UNASKED_BYTES_MAX: usize = 64 << 20;
+/// A stream ends if so many bytes are written before its node has a whole state again. That also
+/// limits the pages that the node collects.
+const UNSHOWN_BYTES_MAX: usize = 64 << 20;
+/// It also ends if its node does not ask for this time.
 const UNASKED_MS_MAX: i64 = 30_000;
 
 /// The changes that wait for a node.
@@ -51,8 +53,10 @@ pub(super) struct ExcerptStream {
     bytes: usize,
     is_urgent: bool,
     sent_cursors: log::ShardMeta,
-    /// The time of the first command after the last page, and the bytes of the rows since.
-    unasked: (Option<i64>, usize),
+    /// The time of the first command after the last page.
+    unasked_since_ms: Option<i64>,
+    /// The bytes that commands have added since the last whole state.
+    unshown_bytes: usize,
 }
 
 impl ExcerptStream {
@@ -142,9 +146,10 @@ impl ShardState {
             page.rows.push(row);
         }
         stream.next_page += 1;
-        stream.unasked = (None, 0);
+        stream.unasked_since_ms = None;
         stream.is_urgent = !stream.rows.is_empty() || !stream.changed.is_empty();
         if !stream.is_urgent {
+            stream.unshown_bytes = 0;
             stream.rows.shrink_to_fit();
             stream.sent_cursors.clone_from(&cursors);
             page.cursors = Some(cursors);
@@ -163,9 +168,8 @@ impl ShardState {
         let mut streamed = StreamedWrites { writes, streams };
         let reply = self.carry_out(body, &mut streamed, effects);
         streamed.streams.retain(|_, stream| {
-            let (since_ms, bytes) = &mut stream.unasked;
-            let unasked_ms = self.now_ms - *since_ms.get_or_insert(self.now_ms);
-            unasked_ms < UNASKED_MS_MAX && *bytes < UNASKED_BYTES_MAX
+            let unasked_ms = self.now_ms - *stream.unasked_since_ms.get_or_insert(self.now_ms);
+            unasked_ms < UNASKED_MS_MAX && stream.unshown_bytes < UNSHOWN_BYTES_MAX
         });
         self.excerpt_streams = streamed.streams;
         effects.push(Effect::ExcerptsDue);
@@ -213,7 +217,7 @@ impl StreamedWrites<'_> {
                     key: Bytes::copy_from_slice(key),
                     content: value.map(|value| Content::Value(Bytes::copy_from_slice(value))),
                 });
-                stream.unasked.1 += row.encoded_len();
+                stream.unshown_bytes += row.encoded_len();
                 stream.is_urgent = true;
                 stream.push(row.clone());
             }
