@@ -227,6 +227,9 @@ impl ShardState {
         {
             return Reply::Stale;
         }
+        if self.sessions.is_late_park(&command) {
+            return Reply::Stale;
+        }
         let connection = command.connection;
         let reply = match command.body {
             // Messages and fixes write no rows of sessions.

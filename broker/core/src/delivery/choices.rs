@@ -175,13 +175,16 @@ fn is_ref(message: &LoggedMessage<'_>, policy: RefPolicy) -> bool {
     !is_returned && policy.refers(&message.envelope, message.envelope.qos)
 }
 
+/// The address of a subscription, and the QoS, the retain flag and the division of its choice.
+type ChoiceKey = (usize, u8, bool, Option<u64>);
+
 /// The choices of one command.
 #[derive(Default)]
 struct NewChoices {
     run: log::ChoiceRun,
-    /// The place in `run.members` of each subscription, by its address, and what else its choices
-    /// differ in. The subscription is kept, so that no other one gets its address.
-    places: HashMap<(usize, u8, bool, Option<u64>), (usize, Arc<Route>)>,
+    /// The place in `run.members` of each kind of choice. Its subscription is kept, so that no other
+    /// one gets its address.
+    places: HashMap<ChoiceKey, (usize, Arc<Route>)>,
     /// The messages for members that need no queue, each with the place of its member.
     live: Vec<(Offset, usize, Recipient, RoutedMessage)>,
 }
