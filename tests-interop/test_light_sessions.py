@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import test_consumer_backlogs as backlogs
 from conftest import Broker
 from fleet_api import WAIT_S, call, done, drive, get, until
 from light_fleet import configure_cluster
@@ -17,6 +18,7 @@ from test_session_regions import ADMIN, PASSWORD, connected, put_user
 
 QUEUED_MAX, SESSIONS_MAX = 20, 12
 MORE = (f'balance = "off"\n[limits]\nmax_queued = {QUEUED_MAX}\n'
+        'max_events = 1000\nmax_unread_bytes = "10KB"\n'
         f'max_sessions_per_user = {SESSIONS_MAX}\n'
         '[auth]\nallow_anonymous = true\n[geo.regions]\n"hel-*" = "hel"\n"osl-*" = "osl"\n')
 
@@ -149,6 +151,27 @@ def test_other_regions_go_on_while_one_has_no_majority(nodes: list[Broker]) -> N
     nodes[1].start()
     with Client(nodes[1], "hel-waits") as client:
         assert client.wait_for(3) == [0, 1, 2]
+
+
+def test_a_lost_home_stops_no_group_and_keeps_only_its_quota_of_events(nodes: list[Broker]) -> None:
+    group, count = "$share/lost/geo/osl/+/position", 20_000
+    backlogs.Client(nodes[1], "hel-reader", "gps/osl/+/note", backlogs.LOST).leave()
+    behind = backlogs.Client(nodes[1], "hel-worker", group)
+    backlogs.publish(nodes[0], backlogs.fixes("osl", range(16)))
+    backlogs.wait_for(nodes[0], behind.name, lag_events=16)
+    nodes[1].kill()
+    until(lambda: get(nodes[0], "devices")["meta"].get("missing_shards"))
+    other = backlogs.Client(nodes[0], "osl-worker", group)
+    backlogs.publish(nodes[0], backlogs.fixes("osl", range(16, 32)))
+    assert sorted(other.read(16)) == list(range(16, 32))
+
+    backlogs.publish(nodes[0], backlogs.notes("osl", range(count)))
+    until(lambda: any(one["shard"] == "osl" and one["events_first"] > 0.8 * count
+                      for one in get(nodes[0], "shards")["data"]))
+    nodes[1].start()
+    reader = backlogs.Client(nodes[1], "hel-reader")
+    backlogs.run([reader], lambda: reader.lost and reader.got)
+    assert sum(lost["count"] for lost in reader.lost) >= reader.got[0] > count / 2
 
 
 def test_the_quota_and_the_removal_of_a_user_cover_all_sessions(nodes: list[Broker]) -> None:

@@ -15,7 +15,7 @@ def test_a_node_applies_the_log_before_it_gets_the_leadership_back(tmp_path):
     def shard(node):
         return next(one for one in get(node, "shards")["data"] if one["shard"] == "hel")
 
-    with running(tmp_path, 3, LIMITS + '[sharding]\nregions = ["hel"]\n') as nodes:
+    with running(tmp_path, 3, LIMITS) as nodes:
         leader = until(lambda: (now := shard(nodes[0]))["settled"] and now["leader"])
         away, other = nodes[leader - 1], nodes[leader % 3]
         away.stop()
