@@ -1,4 +1,4 @@
-"""The overload campaign: the devices send more than the nodes can take, which must break nothing."""
+"""The overload campaign: the devices send more than the nodes take, which must break nothing."""
 
 from collections.abc import Callable
 

@@ -2,8 +2,8 @@
 //!
 //! `socket ─► **tick poller** ─► connection`.
 //!
-//! A position waits for the tick anyway. If it waits in the kernel, it wakes no thread, and the code
-//! that reads it is in the processor's cache from the position before. The poller is a second
+//! A position waits for the tick anyway. If it waits in the kernel, it wakes no thread, and the
+//! code that reads it is in the processor's cache from the position before. The poller is a second
 //! runtime without tasks: the connections stay in the first one, and only their sockets move.
 
 use std::io;

@@ -1,7 +1,7 @@
 //! Brings the states of many devices into the processor's cache, before their fixes are applied.
 //!
 //! A device sends seldom, so each part of its state has left the cache, and a fix would wait for
-//! one part after the other. In a short loop over many devices, the processor waits for many at once.
+//! one part after the other. In a short loop over many devices, these waits overlap.
 
 use std::hint::black_box;
 

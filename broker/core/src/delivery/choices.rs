@@ -182,8 +182,8 @@ type ChoiceKey = (usize, u8, bool, Option<u64>);
 #[derive(Default)]
 struct NewChoices {
     run: log::ChoiceRun,
-    /// The place in `run.members` of each kind of choice. Its subscription is kept, so that no other
-    /// one gets its address.
+    /// The place in `run.members` of each kind of choice. Its subscription is kept, so that no
+    /// other one gets its address.
     places: HashMap<ChoiceKey, (usize, Arc<Route>)>,
     /// The messages for members that need no queue, each with the place of its member.
     live: Vec<(Offset, usize, Recipient, RoutedMessage)>,

@@ -21,7 +21,7 @@ const VISITED_MAX: usize = 250;
 const CLOSED_MAX: usize = 250;
 const COMMAND_BYTES_MAX: usize = 256 << 10;
 /// While a fleet drives, the devices of a shard are closed in about so many small commands, with a
-/// pause after each. That takes up to three minutes, and delays no PUBACK.
+/// pause after each. That takes minutes, and leaves the processors to the positions in between.
 const PACED_COMMANDS: usize = 2000;
 const PACED_DEVICES_MIN: usize = 8;
 const PACE_DELAY: Duration = Duration::from_millis(50);

@@ -23,9 +23,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(24);
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 /// Times before a tick at which the sockets of the devices are read. The first read has most of the
 /// work, so that the second one ends before the tick.
-const READ_LEADS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
+const READ_MARGINS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
 /// Time before a tick at which the first fixes of devices ask the leaders about them.
-const SEARCH_LEAD: Duration = Duration::from_millis(4);
+const SEARCH_MARGIN: Duration = Duration::from_millis(4);
 /// Error of the wall clocks and timers up to which commands of other nodes still share an entry.
 const CLOCK_MARGIN: Duration = Duration::from_millis(2);
 /// Publishes in one period from which a tick saves more than it costs.
@@ -93,20 +93,20 @@ impl Ticks {
 
     /// The next moment at which the sockets of the devices are read, if this node ticks.
     pub(crate) fn next_read(&self) -> Option<Instant> {
-        READ_LEADS
+        READ_MARGINS
             .into_iter()
-            .filter_map(|lead| self.next_before_tick(lead))
+            .filter_map(|margin| self.next_before_tick(margin))
             .min()
     }
 
     /// The next moment at which new devices are searched for, if this node ticks.
     pub fn next_search(&self) -> Option<Instant> {
-        self.next_before_tick(SEARCH_LEAD)
+        self.next_before_tick(SEARCH_MARGIN)
     }
 
-    fn next_before_tick(&self, lead: Duration) -> Option<Instant> {
+    fn next_before_tick(&self, margin: Duration) -> Option<Instant> {
         let now = runtime::now();
-        let moment = self.due(TickPhase::Send, now)?.checked_sub(lead)?;
+        let moment = self.due(TickPhase::Send, now)?.checked_sub(margin)?;
         Some(if moment > now {
             moment
         } else {
