@@ -170,8 +170,10 @@ def test_a_lost_home_stops_no_group_and_keeps_only_its_quota_of_events(nodes: li
                       for one in get(nodes[0], "shards")["data"]))
     nodes[1].start()
     reader = backlogs.Client(nodes[1], "hel-reader")
-    backlogs.run([reader], lambda: reader.lost and reader.got)
-    assert sum(lost["count"] for lost in reader.lost) >= reader.got[0] > count / 2
+    # A reference that was on its way when the home died gets a notice of its own.
+    backlogs.run([reader], lambda: reader.got
+                 and sum(lost["count"] for lost in reader.lost) >= reader.got[0])
+    assert reader.got[0] > count / 2
 
 
 def test_the_quota_and_the_removal_of_a_user_cover_all_sessions(nodes: list[Broker]) -> None:
