@@ -270,8 +270,9 @@ impl<'a> Handover<'a> {
         }
     }
 
-    /// Records below which offset all homes have their messages.
+    /// Records below which offsets the members are chosen, and all homes have their messages.
     fn report_progress(&self) {
+        (self.source.chosen_below).store(self.next.0, Ordering::Release);
         if self
             .homes
             .keys()

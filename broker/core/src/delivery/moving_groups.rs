@@ -196,9 +196,8 @@ impl MovingGroups {
         let oldest = |home: &&Shard| home.state.lock().orphans().oldest_offset(&source.name);
         let have_moved = || homes.iter().all(|home| oldest(home).is_none());
         let deadline = runtime::now() + MOVE_TIMEOUT;
-        if !runtime::poll_until(deadline, CATCH_UP_POLL_INTERVAL, have_moved).await {
-            self.look(shards, subscriptions, source);
-        }
+        runtime::poll_until(deadline, CATCH_UP_POLL_INTERVAL, have_moved).await;
+        self.look(shards, subscriptions, source);
     }
 
     /// The choice that makes an event of `group` an orphan, if the group has others.

@@ -37,9 +37,18 @@ pub(super) fn is_outdated(kind: &log::RefKind, division: u64) -> bool {
     kind.recalled || kind.division != division
 }
 
-/// The groups of one source that wait for their members, each with the time of its last recall.
+/// The groups of one source that have orphans.
 #[derive(Default)]
-pub(super) struct Recalls(BTreeMap<String, Instant>);
+pub(super) struct Recalls(BTreeMap<String, RecallProgress>);
+
+struct RecallProgress {
+    division: u64,
+    /// The first event that is newer than the division. An earlier one may get its member by another
+    /// division, in a command that is not committed yet.
+    first_event: Offset,
+    /// The time of the last recall, while the group waits for its members.
+    waits_since: Option<Instant>,
+}
 
 impl Recalls {
     /// Recalls what the members of each group have by another division than the given one.
@@ -51,22 +60,30 @@ impl Recalls {
     ) {
         let before = std::mem::take(&mut self.0);
         for (group, division) in divisions {
-            let since = before.get(group).copied().unwrap_or_else(runtime::now);
+            let known = before.get(group);
+            let same = known.filter(|it| it.division == division);
+            let first_event = same.map_or_else(|| source.tail.head(), |it| it.first_event);
+            let since = known.and_then(|it| it.waits_since);
             let mut recall = GroupRecall {
                 source,
                 group,
                 division,
-                since,
+                since: since.unwrap_or_else(runtime::now),
             };
-            if !recall.advance(homes).await {
-                self.0.insert(group.to_owned(), recall.since);
-            }
+            let knows_choices = source.chosen_below.load(Ordering::Acquire) >= first_event.0;
+            let is_done = knows_choices && recall.advance(homes).await;
+            let progress = RecallProgress {
+                division,
+                first_event,
+                waits_since: (!is_done).then_some(recall.since),
+            };
+            self.0.insert(group.to_owned(), progress);
         }
     }
 
     /// Whether the orphans of `group` have to wait.
     pub(super) fn holds(&self, group: &str) -> bool {
-        self.0.contains_key(group)
+        self.0.get(group).is_some_and(|it| it.waits_since.is_some())
     }
 }
 

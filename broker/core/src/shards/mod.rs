@@ -149,6 +149,8 @@ pub struct Shard {
     /// All events below this offset are in the queues of the persistent sessions that subscribe to
     /// them. Starts at 0 with the process.
     pub handed_over: AtomicU64,
+    /// The members of shared subscriptions are chosen for all events below this offset.
+    pub(crate) chosen_below: AtomicU64,
     /// No queue refers to an event below this offset, or will. Only the leader raises it.
     pub(crate) referred_from: AtomicU64,
     /// All sinks of this node have read the events below this offset; `None` if there are no sinks.

@@ -134,6 +134,7 @@ impl ShardContext {
             leader,
             leading: core.leading,
             handed_over: AtomicU64::new(0),
+            chosen_below: AtomicU64::new(0),
             referred_from: AtomicU64::new(0),
             unread: SharedOffset::new(self.unread),
             written: SharedOffset::new(self.unread),
