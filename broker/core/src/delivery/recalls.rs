@@ -43,8 +43,8 @@ pub(super) struct Recalls(BTreeMap<String, RecallProgress>);
 
 struct RecallProgress {
     division: u64,
-    /// The first event that is newer than the division. An earlier one may get its member by another
-    /// division, in a command that is not committed yet.
+    /// The first event that is newer than the division. An earlier one may get its member by
+    /// another division, in a command that is not committed yet.
     first_event: Offset,
     /// The time of the last recall, while the group waits for its members.
     waits_since: Option<Instant>,
