@@ -27,7 +27,7 @@ use crate::storage::Storage;
 use crate::stored_log::{LogReader, LogUpdate, Mark};
 
 /// Maximum of cached entries. They are usually read soon after they are written.
-const CACHED_MAX: usize = 2048;
+const CACHED_MAX: usize = 512;
 const CACHED_BYTES_MAX: usize = 32 << 20;
 
 /// Maximum of command bytes in one message to a follower.

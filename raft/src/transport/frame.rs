@@ -21,6 +21,9 @@ const HEADER_BYTES: usize = 4;
 const READ_BYTES: usize = 64 << 10;
 /// The rest of the reserved bytes is used down to this size.
 const READ_BYTES_MIN: usize = 4 << 10;
+/// Shorter messages are copied out of the buffer. The log caches its last entries, and each small
+/// one of a quiet group would otherwise keep a whole buffer allocated.
+const SHARED_BYTES_MIN: usize = READ_BYTES / 2;
 
 /// A message with its length before it.
 pub(crate) fn encode(message: &impl Message) -> Bytes {
@@ -71,13 +74,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 if self.buffer.len() >= HEADER_BYTES + length {
                     self.buffer.advance(HEADER_BYTES);
-                    let message = self.buffer.split_to(length).freeze();
-                    return M::decode(message)
+                    return M::decode(self.take(length))
                         .map(Some)
                         .map_err(|error| invalid(format!("could not decode a message: {error}")));
                 }
             }
-            // The messages keep their parts of the buffer, so each reserve allocates a new one.
+            // Long messages keep their parts of the buffer, so a reserve may allocate a new one.
             if self.buffer.capacity() - self.buffer.len() < READ_BYTES_MIN {
                 self.buffer.reserve(READ_BYTES);
             }
@@ -91,6 +93,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 };
             }
         }
+    }
+
+    fn take(&mut self, length: usize) -> Bytes {
+        let message = self.buffer.split_to(length);
+        if length < SHARED_BYTES_MIN {
+            return Bytes::copy_from_slice(&message);
+        }
+        message.freeze()
     }
 }
 
@@ -118,6 +128,18 @@ mod tests {
         let cut = reader.next::<v1::Frame>(FRAME_BYTES_MAX).await;
         assert_eq!(cut.expect_err("cut").kind(), io::ErrorKind::UnexpectedEof);
         assert!(reader.buffer.capacity() <= 2 * READ_BYTES);
+    }
+
+    #[tokio::test]
+    async fn a_short_message_does_not_keep_the_buffer_allocated() {
+        let body = Some(v1::frame::Body::Request(vec![7; 20].into()));
+        let stream = encode(&v1::Frame { id: 1, body });
+        let mut reader = FrameReader::new(&stream[..], Duration::MAX);
+        let frame = reader.next::<v1::Frame>(FRAME_BYTES_MAX).await;
+        let Some(v1::frame::Body::Request(kept)) = frame.unwrap().unwrap().body else {
+            panic!("a request was sent");
+        };
+        assert!(kept.is_unique());
     }
 
     #[tokio::test]
