@@ -13,6 +13,8 @@ const TABLE_WRITE_INTERVAL_US: i64 = 4000;
 const TABLE_WRITE_BYTES: u64 = 256 << 10;
 /// Writes of flushes that go before one of a compaction: the default of RocksDB.
 const FLUSHES_PER_COMPACTION: i32 = 10;
+/// A process that may use this much memory gets larger memory tables.
+const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,9 +35,9 @@ pub(crate) const STATE_COLUMNS: [Family; 2] = [Family::State, Family::Events];
 /// The names of the column families, in the order of [`Family`].
 pub(crate) const COLUMNS: [&str; 4] = ["raft_log", "raft_meta", "state", "events"];
 
-/// All column families with their options.
-pub(crate) fn columns() -> [ColumnFamilyDescriptor; 4] {
-    COLUMNS.map(|name| ColumnFamilyDescriptor::new(name, column_options(name)))
+/// All column families with their options. See [`crate::StorageOptions::memory_bytes_max`].
+pub(crate) fn columns(memory_bytes_max: Option<u64>) -> [ColumnFamilyDescriptor; 4] {
+    COLUMNS.map(|name| ColumnFamilyDescriptor::new(name, column_options(name, memory_bytes_max)))
 }
 
 /// A column family of an open store.
@@ -45,19 +47,23 @@ pub(crate) fn column_of(store: &DB, column: Family) -> ColumnFamilyRef<'_> {
         .expect("opened with all its column families")
 }
 
-fn column_options(name: &str) -> Options {
+fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
     let mut options = Options::default();
     options.set_compression_type(if name == COLUMNS[Family::Log as usize] {
         DBCompressionType::None
     } else {
         DBCompressionType::Lz4
     });
-    options.set_write_buffer_size(if name == COLUMNS[Family::Meta as usize] {
-        4 << 20
-    } else {
-        64 << 20
-    });
-    options.set_max_write_buffer_number(4);
+    let has_memory = memory_bytes_max >= Some(AMPLE_MEMORY_BYTES);
+    let (table_bytes, tables_max) = match name {
+        _ if name == COLUMNS[Family::Meta as usize] => (4 << 20, 4),
+        // Each fix replaces the rows of its device, and a flush writes only their last values. So
+        // a memory table should have room for several fixes of each device.
+        _ if name == COLUMNS[Family::State as usize] && has_memory => (128 << 20, 3),
+        _ => (64 << 20, 4),
+    };
+    options.set_write_buffer_size(table_bytes);
+    options.set_max_write_buffer_number(tables_max);
     if name == COLUMNS[Family::Events as usize] {
         // Each new table has events of all groups, so it overlaps the whole next level. If that is
         // small, little is written again, and its tables move further down without being read.

@@ -57,7 +57,7 @@ fn open_read_only(path: &Path) -> io::Result<DB> {
     // Otherwise RocksDB creates a log file, which the user of the node may be unable to
     // replace.
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
-    let db = DB::open_cf_descriptors_read_only(&options, path, columns(), false);
+    let db = DB::open_cf_descriptors_read_only(&options, path, columns(None), false);
     db.map_err(io::Error::other)
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn read_only(path: &Path) -> Result<Option<DB>, rocksdb::Error> {
     // file. A crash leaves a torn record only in the last file, so this opening reads nothing
     // behind one.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    match DB::open_cf_descriptors_read_only(&options, path, columns(), false) {
+    match DB::open_cf_descriptors_read_only(&options, path, columns(None), false) {
         Ok(store) => Ok(Some(store)),
         Err(error) if error.kind() == ErrorKind::Corruption => Err(error),
         Err(_) => Ok(None),

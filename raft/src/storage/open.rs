@@ -36,6 +36,8 @@ pub struct StorageOptions {
     pub on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     /// Bytes that should stay free on the volume. `None`: [`Volume::min_free`].
     pub min_free: Option<u64>,
+    /// The memory limit of the process, which sizes the memory tables. `None`: small ones.
+    pub memory_bytes_max: Option<u64>,
     /// Function that measures the volume.
     pub measure: Measure,
     /// Move logs that are in RocksDB to log files at the start. Off only for tests of a store that
@@ -63,6 +65,7 @@ impl Default for StorageOptions {
                 std::process::exit(74);
             }),
             min_free: None,
+            memory_bytes_max: None,
             measure: Arc::new(Volume::of),
             moves_logs: true,
         }
@@ -93,8 +96,9 @@ impl Storage {
         let lock = DirectoryLock::acquire(path)?;
         let is_new = !path.join("CURRENT").exists();
         let recovered = open_checks::check_files(path, is_new, &versions)?;
-        let db = DB::open_cf_descriptors(&database_options(), path, columns())
-            .map_err(|error| engine(&error))?;
+        let db =
+            DB::open_cf_descriptors(&database_options(), path, columns(options.memory_bytes_max))
+                .map_err(|error| engine(&error))?;
         let inner = Arc::new(Database::new(
             db,
             path,

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::memory::Memory;
 use meridian_base::runtime;
 use meridian_base::startup::{REACH_TIMEOUT, StartError, Startup};
 use meridian_cluster::{
@@ -54,6 +55,7 @@ impl Node {
             StorageOptions {
                 fsync: options.fsync,
                 min_free: options.min_free,
+                memory_bytes_max: Some(Memory::new(options.limits.max_memory).bytes_max()),
                 ..Default::default()
             },
         )?;
