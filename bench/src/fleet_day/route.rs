@@ -9,6 +9,8 @@ pub(super) const REGIONS: u32 = 3;
 const DEGREE_M: f64 = 111_195.0;
 /// Distance between two positions: each of them passes the movement filter.
 const STEP_M: f64 = 120.0;
+/// Shortens the steps at short intervals, because the broker takes a faster vehicle for an outlier.
+const SPEED_MPS_MAX: f64 = 90.0;
 
 /// A vehicle that drives on, and turns a little at each position.
 pub(super) struct Route {
@@ -29,8 +31,7 @@ impl Route {
 
     /// The payload of the next position, which is `elapsed_s` after the last one.
     pub(super) fn advance(&mut self, ts_ms: u64, elapsed_s: f64, random: &mut Rng) -> String {
-        // Also with a short interval, the speed stays possible for a vehicle.
-        let step = STEP_M.min(60.0 * elapsed_s) / DEGREE_M;
+        let step = STEP_M.min(SPEED_MPS_MAX * elapsed_s) / DEGREE_M;
         self.course = (self.course + 0.6 * (random.f64() - 0.5)).rem_euclid(TAU);
         self.lat += step * self.course.cos();
         self.lon += step * self.course.sin() / self.lat.to_radians().cos();
