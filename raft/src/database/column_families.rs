@@ -74,6 +74,7 @@ fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
 }
 
 pub(crate) fn database_options() -> Options {
+    super::compaction_thread::start();
     // RocksDB would reserve 70 MB for its write-ahead log, which stays nearly empty because the
     // Raft log has its own files. The crate has no method for this option.
     let mut options = Options::default()

@@ -7,6 +7,7 @@ pub(crate) mod changes;
 pub(crate) mod cluster_id;
 pub(crate) mod collected;
 mod column_families;
+mod compaction_thread;
 pub(crate) mod directory_lock;
 mod error;
 pub(crate) mod event_blocks;
