@@ -11,6 +11,7 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -182,6 +183,8 @@ class Servers:
 
 @contextlib.contextmanager
 def servers(ports: list[int], http_ports: list[int]) -> Iterator[Servers]:
+    # By default, Python ends on SIGTERM without `finally`, and the brokers would go on.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     with tempfile.TemporaryDirectory() as folder:
         started = Servers(pathlib.Path(folder), ports, http_ports)
         try:
