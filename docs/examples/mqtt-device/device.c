@@ -56,6 +56,16 @@ static void drop(int count)
         err(1, "cannot replace %s", path);
 }
 
+/* One broken line would make the message with all kept positions unreadable. */
+static bool is_flat_object(const char *line)
+{
+    const char *end = strchr(line, '}');
+    if (strrchr(line, '{') == line && end && end[1 + strspn(end + 1, " ")] == '\0')
+        return true;
+    warnx("skipped a line that is no flat JSON object: %s", line);
+    return false;
+}
+
 /* Keeps the next line of a file. Returns false at the end of the file. */
 static bool read_line(FILE *file)
 {
@@ -63,7 +73,7 @@ static bool read_line(FILE *file)
     size_t size = 0;
     /* The power may have failed in the middle of the last stored line. */
     bool is_whole = getline(&line, &size, file) > 0 && (file == stdin || !feof(file));
-    if (is_whole && strtok(line, "\r\n"))
+    if (is_whole && strtok(line, "\r\n") && is_flat_object(line))
         kept[kept_count++] = line;
     else
         free(line);

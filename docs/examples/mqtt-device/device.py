@@ -42,6 +42,14 @@ def distance_m(a: Position, b: Position) -> float:
     return 2 * 6_371_009 * math.asin(math.sqrt(math.sin((lat_b - lat_a) / 2) ** 2 + across))
 
 
+def is_whole(line: str) -> bool:
+    """One broken line would make the message with all kept positions unreadable."""
+    try:
+        return isinstance(json.loads(line), dict)
+    except ValueError:
+        return False
+
+
 class Buffer:
     """The positions without a PUBACK. They survive a loss of power."""
 
@@ -144,7 +152,10 @@ def main() -> None:
 
     def read_receiver() -> None:
         for line in filter(None, map(str.strip, sys.stdin)):
-            work.put(partial(device.buffer.add, line))
+            if is_whole(line):
+                work.put(partial(device.buffer.add, line))
+            else:
+                print(f"skipped a line that is no JSON object: {line}", file=sys.stderr)
         work.put(device.end)
 
     threading.Thread(target=read_receiver, daemon=True).start()
