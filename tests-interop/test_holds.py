@@ -62,8 +62,8 @@ class Example:
 @pytest.fixture
 def example(programs, tmp_path):  # noqa: F811
     with ExitStack() as stack:
-        def start(language, port):
-            command = [*programs[language], "127.0.0.1", str(port), "hel", language]
+        def start(language, port, name=None):
+            command = [*programs[language], "127.0.0.1", str(port), "hel", name or language]
             started = Example(command, tmp_path)
             stack.callback(started.kill)
             return started
@@ -174,6 +174,30 @@ def test_an_example_keeps_positions_until_it_has_a_reason_to_send(node, example,
     device.end()
     assert messages(office, len(expected) + 1) == [*expected, kept]
     office.client.disconnect()
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_broken_line_of_the_receiver_costs_no_kept_position(node, example, language):
+    name = f"broken-{language}"
+    office = Client(f"office-{name}", node.tcp, f"gps/hel/{name}/position")
+    device, first = example(language, node.tcp, name), fix(0)
+    device.measure(first)
+    messages(office, 1)
+    device.wait_until_it_keeps(0)
+    kept = [fix(200), fix(400)]
+    device.measure(kept[0])
+    print('{"ts":17', '{"ts":17' + json.dumps(fix(300)), sep="\n", file=device.process.stdin)
+    device.measure(kept[1])
+    device.end()
+    assert messages(office, 2) == [first, kept]
+    office.client.disconnect()
+
+
+def test_a_device_that_calls_for_help_keeps_no_position(node):
+    with asking(node, "courier") as ask:
+        until(lambda: ask(fix(0)) == "1980,200")
+        assert ask(fix(0, alarm="SOS")) == ask(fix(0, alarm="door, panic")) == "0,0"
+        assert ask(fix(0, alarm="door")) == "1980,200"
 
 
 @pytest.mark.parametrize("language", LANGUAGES)

@@ -7,8 +7,8 @@ mod told;
 
 use std::sync::Arc;
 
-pub use told::CALLS_FOR_HELP;
 use told::Told;
+pub use told::{CALLS_FOR_HELP, calls_for_help};
 
 use crate::alert::{AlertFacts, AlertKind};
 use crate::bytes::{ByteReader, ByteWriter};

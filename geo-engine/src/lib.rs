@@ -71,7 +71,7 @@ pub use decode::{
     ALARM_BYTES_MAX, ATTRS_BYTES_MAX, DecodeError, FIXES_MAX, FieldMap, FixError, FixFault,
     MappedFix, check_fix, check_place, decode_json, decode_mapped, from_utf16, parse_json,
 };
-pub use device::{CALLS_FOR_HELP, Hold, StateError};
+pub use device::{CALLS_FOR_HELP, Hold, StateError, calls_for_help};
 pub use device_key::{device_name, key_prefix, tenant_in_region};
 pub use distance::{EARTH_RADIUS_M, distance_m};
 pub use driving::DrivingRules;

@@ -27,6 +27,14 @@ pub const CALLS_FOR_HELP: [&str; 8] = [
     "manDown",
 ];
 
+/// Whether one of the reasons in `alarm` is among the [`CALLS_FOR_HELP`].
+#[must_use]
+pub fn calls_for_help(alarm: &str) -> bool {
+    let is_call =
+        |reason: &str| (CALLS_FOR_HELP.iter()).any(|call| call.eq_ignore_ascii_case(reason.trim()));
+    alarm.split(',').any(is_call)
+}
+
 /// Times of the newest statements, by the device's clock; 0 before the first one.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Told {
@@ -76,13 +84,8 @@ impl TrackedDevice {
 
     /// Whether `alarm` is the device's last call for help again, after a pause.
     pub(crate) fn calls_again(&self, alarm: Option<&str>, ts_ms: i64) -> bool {
-        let is_call = |part: &str| {
-            CALLS_FOR_HELP
-                .iter()
-                .any(|call| call.eq_ignore_ascii_case(part.trim()))
-        };
         // A suppressed fix repeats the alarm, too, and moves only `last`.
-        alarm.is_some_and(|alarm| alarm.split(',').any(is_call))
+        alarm.is_some_and(calls_for_help)
             && alarm == self.alarm.as_deref()
             && ts_ms.saturating_sub(self.told.alarm_ms.max(self.last.ts_ms)) > ALARM_LASTS_MS
     }

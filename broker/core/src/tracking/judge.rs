@@ -5,7 +5,7 @@
 //! with the state of the shard. An invalid payload is still delivered unchanged; it is counted, and
 //! the reason is published on `geo/{region}/{device}/rejected`.
 
-use meridian_geo_engine::{Fix, FixError, RejectReason, Status, device_name};
+use meridian_geo_engine::{Fix, FixError, RejectReason, Status, calls_for_help, device_name};
 use meridian_proto::cluster::v1::{self, FixesPart};
 use meridian_shard::{
     AdmittedFixes, FixResult, FixVerdict, Judged, NewFixes, ShardState, fix_from_log, fix_to_log,
@@ -243,7 +243,11 @@ impl Tracking {
         let hold_s = asked_hold_s(&item.message)?.min(self.max_hold?.as_secs() as u32);
         let admission = shard.admission.lock();
         let may_hold = admission.may_hold(&shard.state.lock(), key, item.message.received_ms);
-        (may_hold && hold_s > 0 && item.has_message()).then_some((fixes.last()?.ts_ms, hold_s))
+        // Helpers need each position at once, and a second call must not wait in the device.
+        let newest = fixes.last()?;
+        let needs_help = newest.alarm.as_deref().is_some_and(calls_for_help);
+        (may_hold && !needs_help && hold_s > 0 && item.has_message())
+            .then_some((newest.ts_ms, hold_s))
     }
 
     /// The content of a publish; `None` if the publish does not show that the device is active.
