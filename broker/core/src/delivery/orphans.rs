@@ -172,10 +172,10 @@ async fn move_orphans(
     let mut moves = Vec::new();
     for (orphan, (_, event)) in orphans.iter().zip(events) {
         let event = event.filter(|event| orphan.event.means(event));
-        if event.is_none() {
-            dispatch.count_dropped(DropReason::TooFarBehind, 1);
-        }
-        let to = event.and_then(|event| step.choose(&orphan.event, &event));
+        let to = match event {
+            Some(event) => step.choose(&orphan.event, &event),
+            None => step.lose(&orphan.event),
+        };
         moves.push((orphan, to));
     }
     let additions = step.items.into_iter().map(|(home, items)| {
@@ -280,6 +280,26 @@ impl<'a> OrphanStep<'a> {
             revisions,
             items: BTreeMap::new(),
         }
+    }
+
+    /// Has a member note the loss of a deleted event, whose device is unknown. Returns its home.
+    fn lose(&mut self, orphan: &EventRef) -> Option<ShardIndex> {
+        let members = self.members[&orphan.kind.group].iter();
+        let mut sessions = members.map(|member| &member.session);
+        let Some((client_id, home)) = sessions.find_map(|it| Some((&it.client_id, it.home?)))
+        else {
+            self.dispatch.count_dropped(DropReason::TooFarBehind, 1);
+            return None;
+        };
+        self.items.entry(home.shard).or_default().push(SessionItem {
+            client_id: client_id.to_string(),
+            session_epoch: home.epoch.0,
+            content: ItemContent::LeftOut {
+                place: String::new(),
+            },
+            loss: Some(Box::new(orphan.to_loss())),
+        });
+        Some(home.shard)
     }
 
     /// Returns the home that has to add the event to a queue, if there is one.

@@ -6,6 +6,21 @@ use crate::effect::{DropReason, Effect};
 use crate::log;
 use crate::store::Writes;
 
+impl EventRef {
+    /// The record of the loss of this event.
+    #[must_use]
+    pub fn to_loss(&self) -> log::LostEvents {
+        log::LostEvents {
+            source: self.kind.source.clone(),
+            count: 1,
+            first_offset: self.offset.0,
+            last_offset: self.offset.0,
+            first_s: self.at_s,
+            last_s: self.at_s,
+        }
+    }
+}
+
 impl StoredSession {
     pub(super) fn lose_refs(
         &mut self,
@@ -14,14 +29,7 @@ impl StoredSession {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        let losses = events.iter().map(|(_, event)| log::LostEvents {
-            source: event.kind.source.clone(),
-            count: 1,
-            first_offset: event.offset.0,
-            last_offset: event.offset.0,
-            first_s: event.at_s,
-            last_s: event.at_s,
-        });
+        let losses = events.iter().map(|(_, event)| event.to_loss());
         self.lose(losses, reason, writes, effects);
     }
 
