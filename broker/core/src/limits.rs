@@ -116,7 +116,7 @@ keys! {
         max_events: u64 = Key::count(1000..=1_000_000_000).or(1_000_000),
         /// Size of these events.
         max_event_bytes: u64 = Key::measured(&BYTES, 1 << 20..=64 << 30).or("1GB"),
-        /// Size of further events that a sink or a persistent session has not read.
+        /// Size up to which a shard keeps more events, if a sink or a session has not read them.
         max_unread_bytes: u64 = Key::measured(&BYTES, 1024..=64 << 30).or("2GB"),
         /// Age of these further events.
         max_unread_age: Duration = Key::measured(&DURATION, SECOND..=SESSION_LIFETIME_MAX).or("7d"),

@@ -11,6 +11,7 @@ use meridian_base::runtime;
 use meridian_shard::StoredSession;
 use parking_lot::Mutex;
 
+use super::queue_fill::near;
 use crate::shards::Shard;
 
 /// `limits.max_memory` is divided by this.
@@ -28,6 +29,7 @@ pub(super) struct BacklogBudget {
     bytes_max: u64,
     measured: Mutex<Option<Instant>>,
     length_max: Mutex<Option<u64>>,
+    length_near: Mutex<Option<u64>>,
     /// The bytes of copies that each session may have while memory is short.
     share_bytes: AtomicU64,
 }
@@ -38,6 +40,7 @@ impl BacklogBudget {
             bytes_max: memory_bytes_max / MEMORY_PARTS,
             measured: Mutex::default(),
             length_max: Mutex::default(),
+            length_near: Mutex::default(),
             share_bytes: AtomicU64::new(0),
         }
     }
@@ -45,6 +48,11 @@ impl BacklogBudget {
     /// The length at which the queue of an offline session takes no more references.
     pub(super) fn length_max(&self) -> Option<u64> {
         *self.length_max.lock()
+    }
+
+    /// While the budget is nearly used up, the length of the queues that will lose first.
+    pub(super) fn length_near(&self) -> Option<u64> {
+        *self.length_near.lock()
     }
 
     /// The bytes of further copies that `session` may get while memory is short.
@@ -82,10 +90,12 @@ impl BacklogBudget {
             }
         }
         let all = u128::from(lengths.iter().sum::<u64>());
-        *self.length_max.lock() = (bytes > self.bytes_max).then(|| {
-            let room = all * u128::from(self.bytes_max) / u128::from(bytes);
-            fair_length(lengths, room as u64)
-        });
+        let length_for = |budget: u64| {
+            let room = || all * u128::from(budget) / u128::from(bytes);
+            (bytes > budget).then(|| fair_length(lengths.clone(), room() as u64))
+        };
+        *self.length_max.lock() = length_for(self.bytes_max);
+        *self.length_near.lock() = length_for(near(self.bytes_max));
     }
 }
 

@@ -13,7 +13,8 @@ const LOGGED_MAX: usize = 5;
 const LOSS_HOLD_REPORTS: u8 = 60;
 const NEXT_STEP: &str = "find the consumers with `meridian client list --lagging`; start them or \
     make them faster, end an abandoned session with `meridian client kick --end-session ID`, or \
-    raise limits.max_unread_bytes and limits.max_unread_age";
+    raise the limit that they have reached: max_unread_bytes, max_unread_age, max_queued, \
+    max_queued_bytes or max_memory in [limits]";
 
 /// The values of the metric.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,8 +44,8 @@ impl LagAlarm {
         }
     }
 
-    /// Takes, once a second, the client ids that are `near` a limit of unread events, and those
-    /// that are `losing` events. Two empty lists end the alarm at once.
+    /// Takes, once a second, the client ids that are `near` a limit, and those that are `losing`
+    /// events. Two empty lists end the alarm at once.
     pub(super) fn report(&mut self, shard: &str, near: &[String], losing: &[String]) {
         let (level, loss_reports_left) = match (near, losing, self.loss_reports_left) {
             ([], [], _) => (AlarmLevel::Clear, 0),

@@ -31,6 +31,7 @@ mod offline_queue;
 mod orphans;
 mod parts;
 mod purge;
+mod queue_fill;
 mod queue_upkeep;
 mod queued_subscribers;
 mod recalls;

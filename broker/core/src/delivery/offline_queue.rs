@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use super::backlog_budget::{BacklogBudget, COPY_OVERHEAD_BYTES};
 use super::items::{ItemContent, RefPolicy, SessionItem};
 use super::parts::place_of;
+use super::queue_fill::{OfflineLengths, near};
 use crate::limits::DefaultLimit;
 use crate::router::ShardIndex;
 use crate::shards::{Shard, Shards};
@@ -140,6 +141,17 @@ impl OfflineQueueLimit {
             true => given.into_iter().chain(of_budget).min(),
             // The budget allows as many references as a queue may have copies.
             false => given.or(of_budget.map(|max| max.max(self.messages_max))),
+        }
+    }
+
+    /// The lengths at which the operator is told about an offline session.
+    pub(super) fn lengths(&self) -> OfflineLengths {
+        let full = self.refs_max();
+        let of_budget = self.budget.length_near().filter(|_| !self.limits_refs);
+        let of_budget = of_budget.map(|length| length.max(near(self.messages_max)));
+        OfflineLengths {
+            near: full.map(near).into_iter().chain(of_budget).min(),
+            full,
         }
     }
 

@@ -18,6 +18,7 @@ use super::dispatch::Dispatch;
 use super::homes::subscribed_homes;
 use super::lag_alarm::LagAlarm;
 use super::missed_events::GAP_MIN;
+use super::queue_fill::QueueFill;
 use crate::shards::{
     CommandRefusal, EventLimits, Retention, SessionBounds, Shard, Shards, Unanswered,
 };
@@ -68,7 +69,7 @@ pub(super) async fn run(
         if let Some(end) = source.state.lock().closed_at() {
             expiry.bounds.spare_below = end.0;
         }
-        expiry.free_events(oldest, &mut alarm).await;
+        expiry.free_events(&mut alarm).await;
     }
 }
 
@@ -102,12 +103,13 @@ impl RefExpiry<'_> {
         // Read before the queues: references that are added later are to events from here on.
         let mut held = self.source.handed_over.load(Ordering::Acquire);
         let mut oldest = None;
-        // A home that is down keeps the log only up to the quota, like a long queue. The gap must
-        // be long enough for the handover to recognise it as a loss.
+        // A home that is down or cut off keeps the log only up to the quota, like a long queue. The
+        // gap must be long enough for the handover to recognise it as a loss.
+        let is_away = |home: &Shard| home.is_down() || home.may_miss_subscribers();
         if self
             .shards
             .iter()
-            .any(|home| home.is_down() && self.shards.may_have_sessions(home))
+            .any(|home| is_away(home) && self.shards.may_have_sessions(home))
         {
             oldest = Some(Offset(held));
             if self.bounds.lost_below >= held + 2 * GAP_MIN {
@@ -136,26 +138,31 @@ impl RefExpiry<'_> {
         oldest.map(|oldest| oldest.0)
     }
 
-    async fn free_events(&self, oldest: u64, alarm: &mut LagAlarm) {
+    async fn free_events(&self, alarm: &mut LagAlarm) {
         let (name, bounds) = (&self.source.name, self.bounds);
-        if oldest >= bounds.spare_below.max(bounds.near_below) {
-            return alarm.report(name, &[], &[]);
-        }
         let (mut due, mut near, mut losing) = (Vec::new(), Vec::new(), Vec::new());
+        let (copies_max, lengths) = (self.copies_max(), self.dispatch.offline_queue.lengths());
         for home in subscribed_homes(self.shards, &self.dispatch.subscriptions) {
-            for session in home.state.lock().log_readers() {
+            let state = home.state.lock();
+            for session in state.log_readers() {
                 let Some(oldest) = session.oldest_offset(name) else {
                     continue;
                 };
-                let client = |below| (oldest.0 < below).then(|| session.record.client_id.clone());
-                due.extend(client(bounds.spare_below).map(|client_id| (home.index, client_id)));
-                if session.queue_len() > self.copies_max() || !session.record.replays.is_empty() {
-                    near.extend(client(bounds.near_below));
-                    losing.extend(client(bounds.lost_below));
-                }
+                let client_id = || session.record.client_id.clone();
+                due.extend((oldest.0 < bounds.spare_below).then(|| (home.index, client_id())));
+                let needs_log =
+                    session.queue_len() > copies_max || !session.record.replays.is_empty();
+                let fill = lengths.fill(session, state.settings().queue_bytes_max);
+                let is_near = fill >= QueueFill::Near || needs_log && oldest.0 < bounds.near_below;
+                near.extend(is_near.then(client_id));
+                let loses = fill == QueueFill::Full || needs_log && oldest.0 < bounds.lost_below;
+                losing.extend(loses.then(client_id));
             }
         }
         alarm.report(name, &near, &losing);
+        if due.is_empty() {
+            return;
+        }
         due.retain(|(home, _)| !self.shards.get(*home).is_down());
         let expire = |(home, client): (_, String)| async move {
             if let Err(error) = self.expire(self.shards.get(home), &client).await {

@@ -98,7 +98,7 @@ pub(crate) use retained_counts::RetainedUsage;
 pub use retained_quota::{OverQuota, Reservation, Reserved, RetainedQuota};
 pub use retained_shares::RetainedShares;
 pub use retention::EventLimits;
-pub(crate) use retention::{Retention, SessionBounds};
+pub(crate) use retention::{ALARM_PERCENT, Retention, SessionBounds};
 pub use rounds::Rounds;
 pub use selection::EventSelection;
 pub use serving_lease::ServingLease;

@@ -28,7 +28,7 @@ const SHORT: u64 = 16;
 /// Without such room, each check deletes this fraction (1/n) of the events that only sessions keep.
 const SHORT_STEPS: u64 = 8;
 /// The alarm is raised when this percentage of a quota is used.
-const ALARM_PERCENT: u32 = 80;
+pub(crate) const ALARM_PERCENT: u32 = 80;
 
 /// Limits for the events that each shard keeps. Part of `[limits]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

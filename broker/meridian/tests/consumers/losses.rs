@@ -87,6 +87,24 @@ fn an_explicit_max_queued_limits_only_offline_sessions_and_they_are_told() {
 }
 
 #[test]
+fn the_operator_is_warned_before_a_queue_is_full_and_until_it_is_read() {
+    let node = start("max_queued = 50\n");
+    let wait_for_alarm = |level: u8| {
+        let line = format!("meridian_consumer_lag_alarm{{shard=\"hel\"}} {level}");
+        node.until(&line, || node.metrics().lines().any(|found| found == line));
+    };
+    subscribe_and_leave(&node, "away", &[NOTES]);
+    publish(&node, note, 0..40);
+    wait_for_alarm(1);
+    assert_eq!(node.get("clients/away")["lost_events"], 0);
+    publish(&node, note, 40..60);
+    wait_for_alarm(2);
+    let mut away = resume(&node, Version::V5, "away");
+    assert_gets(&mut away, 0..50);
+    wait_for_alarm(0);
+}
+
+#[test]
 fn a_session_that_is_too_far_behind_is_told_its_loss_and_another_one_loses_nothing() {
     const COUNT: usize = 3000;
     let mut node = start(SHORT_LOG);
