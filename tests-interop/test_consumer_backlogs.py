@@ -6,6 +6,7 @@ import select
 import shutil
 import subprocess
 import time
+from contextlib import contextmanager
 
 import paho.mqtt.client as mqtt
 import pytest
@@ -205,11 +206,32 @@ def move(node, name, voter):
     return group and list(group["voters"]) == [str(voter)] and not group["joint"]
 
 
-def test_the_events_of_other_regions_go_on_while_a_shard_has_no_replica_in_reach(tmp_path):
-    with light_cluster(tmp_path, ["share"] * 2, ["a", "b"], 1, LIMITS) as (first, second):
+@contextmanager
+def region_on_each_node(folder):
+    with light_cluster(folder, ["share"] * 2, ["a", "b"], 1, LIMITS) as (first, second):
         for name, voter in ("meta", 1), ("default-0", 1), ("a", 1), ("b", 2):
             until(lambda name=name, voter=voter: move(first, name, voter))
         until(lambda: "Deleted the replica" in (first.folder / "log").read_text())
+        yield first, second
+
+
+def test_a_replay_waits_for_a_shard_while_its_client_stays_connected(tmp_path):
+    with region_on_each_node(tmp_path) as (first, second):
+        # The replay begins behind this backlog, and so only after the kill.
+        Client(first, "office", "gps/a/+/note").leave()
+        publish(first, notes("a", range(2000)) + notes("b", range(2001, 2100)))
+        wait_for(first, "office", lag_events=2000)
+        office = Client(first, "office", "$since/1h/gps/b/+/note")
+        second.kill()
+        run([office], lambda: "A replay cannot" in (first.folder / "log").read_text())
+        publish(first, notes("a", [2000]))
+        assert office.read(2001) == list(range(2001))
+        second.start()
+        assert office.read(2100) == list(range(2100))
+
+
+def test_the_events_of_other_regions_go_on_while_a_shard_has_no_replica_in_reach(tmp_path):
+    with region_on_each_node(tmp_path) as (first, second):
         Client(first, "office", "gps/+/+/note").leave()
         for start in range(0, 200, 50):
             publish(first, notes("ba"[start // 50 % 2], range(start, start + 50)))

@@ -252,8 +252,11 @@ impl<S: ClientStream> Connection<S> {
         self.limits
             .look_whether_stuck(&self.packets, session, runtime::now());
         let expires = self.conversation.context.identity.expires();
+        let accepted = self.conversation.accepted.as_deref();
+        let replay = accepted.and_then(|(_, parts)| parts.subscriptions.replays.paused_until());
         let first = expires
             .into_iter()
+            .chain(replay)
             .chain(self.limits.deadline(session))
             .min();
         self.wakeups.alarm.set(first);
@@ -272,6 +275,9 @@ impl<S: ClientStream> Connection<S> {
         self.limits.end_pause(&self.packets, now);
         if conversation.end_if_expired(now) {
             return false;
+        }
+        if let Some((_, parts)) = conversation.accepted.as_deref_mut() {
+            parts.subscriptions.replays.end_pause(now);
         }
         let link = conversation.accepted.as_deref().map(|(link, _)| link);
         let stream = &mut self.packets.stream;

@@ -5,6 +5,7 @@
 //! connection goes on. Replays run one after the other.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_core::delivery::{ReplayPage, ReplayReader, add_new_shards};
@@ -20,6 +21,8 @@ use super::scope::SessionScope;
 
 /// The next page is read when fewer messages than this wait in the connection.
 const WAITING_MAX: usize = 128;
+/// Pause of a persistent session's replay after a shard has not answered.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The replays of a connection. Most have none.
 #[derive(Default)]
@@ -31,6 +34,7 @@ struct OpenReplays {
     all: Vec<log::Replay>,
     /// The reader of the first one, and [`log::Enqueue::erasures`] before its first read.
     reader: Option<(ReplayReader, u64)>,
+    paused_until: Option<Instant>,
 }
 
 /// The reason why a replay ends its connection.
@@ -66,7 +70,22 @@ impl ClientReplays {
 
     /// Whether there is a replay, and the client has taken nearly all earlier messages.
     pub(super) fn is_due(&self, scope: &SessionScope<'_>, queue: &QueueProgress) -> bool {
-        self.0.is_some() && scope.session.waiting().0 < WAITING_MAX && queue.is_drained()
+        self.0.is_some()
+            && self.paused_until().is_none()
+            && scope.session.waiting().0 < WAITING_MAX
+            && queue.is_drained()
+    }
+
+    /// The time of the next attempt, while the replay waits for a shard.
+    pub(super) fn paused_until(&self) -> Option<Instant> {
+        self.0.as_ref()?.paused_until
+    }
+
+    /// Ends a pause whose time is over.
+    pub(super) fn end_pause(&mut self, now: Instant) {
+        if let Some(open) = &mut self.0 {
+            open.paused_until.take_if(|until| *until <= now);
+        }
     }
 
     /// Brings the next page.
@@ -150,7 +169,7 @@ impl OpenReplays {
             .next_page(&broker.shards, &broker.dispatch, &routes)
             .await;
         let page = page.map_err(|error| {
-            tracing::info!(client = %scope.link.client_id, %error, "A replay cannot go on: disconnecting");
+            tracing::info!(client = %scope.link.client_id, %error, "A replay cannot read a shard");
             ReplayFailure::Unavailable
         })?;
         (replay.next, replay.at_ms) = (reader.next_offsets(), reader.at_ms());
@@ -196,7 +215,12 @@ impl OpenReplays {
             .ok_or(ReplayFailure::Unavailable)?
             .connection_epoch;
         let known = scope.broker.shards.map().names().to_vec();
-        let (mut page, erasures) = self.read(scope).await?;
+        let Ok((mut page, erasures)) = self.read(scope).await else {
+            // The next connection would meet the same replay, so the client would only reconnect
+            // again and again.
+            (self.reader, self.paused_until) = (None, Some(runtime::now() + RETRY_DELAY));
+            return Ok(());
+        };
         let successors = self.successors(&scope.broker.shards.map());
         let advance = log::AdvanceReplay {
             client_id: link.client_id.as_str().to_owned(),
