@@ -318,7 +318,7 @@ impl SubCommand<'_> {
     /// established connection is lost, connects again.
     async fn run(&self) -> Result<Option<()>, String> {
         let mut left = self.args.count.unwrap_or(u64::MAX);
-        let Some(client) = self.within(self.connect()).await else {
+        let Some(client) = self.within(self.connect(&self.args.unsubscribe)).await else {
             return Ok(None);
         };
         let mut client = client?;
@@ -336,10 +336,13 @@ impl SubCommand<'_> {
                     client.acknowledge(&publish).await.err()
                 }
                 Ok(Packet::PubRel(ack)) => client.send(&Packet::PubComp(ack)).await.err(),
-                Ok(Packet::Disconnect(disconnect)) => Some(format!(
-                    "the broker closed the connection: {}",
-                    disconnect.reason
-                )),
+                Ok(Packet::Disconnect(disconnect)) => {
+                    let detail = disconnect.reason_string.map(|text| format!(": {text}"));
+                    let (reason, detail) = (disconnect.reason, detail.unwrap_or_default());
+                    Some(format!(
+                        "the broker closed the connection: {reason}{detail}"
+                    ))
+                }
                 Ok(_) => None,
                 Err(error) => Some(error),
             };
@@ -367,10 +370,10 @@ impl SubCommand<'_> {
         }
     }
 
-    async fn connect(&self) -> Result<MqttClient, String> {
+    async fn connect(&self, unsubscribed: &[TopicFilter]) -> Result<MqttClient, String> {
         let mut client = MqttClient::connect(self.options).await?;
-        if !self.args.unsubscribe.is_empty() {
-            client.unsubscribe(&self.args.unsubscribe).await?;
+        if !unsubscribed.is_empty() {
+            client.unsubscribe(unsubscribed).await?;
         }
         let qos = level(self.args.connect.qos);
         let subscribed = client
@@ -389,7 +392,8 @@ impl SubCommand<'_> {
     async fn connect_again(&self) -> MqttClient {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            match self.connect().await {
+            // To unsubscribe again would lose the queue, or repeat a replay.
+            match self.connect(&[]).await {
                 Ok(client) => return client,
                 Err(error) => print_stderr!("meridian: {}", printable(&error)),
             }

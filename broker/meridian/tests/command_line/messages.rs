@@ -1,6 +1,6 @@
 //! `meridian pub` and `meridian sub`: payloads, sessions, and the end of a command.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -77,6 +77,29 @@ fn sub_since_prints_past_events_or_the_reason_of_a_refusal() {
         assert!(text(&refused.stderr).contains(reason), "{refused:?}");
     }
     assert!(text(&since("2026/12/28", "5").stderr).contains("write a duration"));
+}
+
+#[test]
+fn sub_does_not_repeat_a_replay_when_it_connects_again() {
+    let broker = Broker::start("");
+    let port = port(&broker);
+    let publish = |payload: &str| {
+        let sent = run(&["pub", "-p", &port, "-t", "a", "-m", payload, "-q", "1"]);
+        assert!(sent.status.success(), "{}", text(&sent.stderr));
+    };
+    publish("old");
+    let anew = ["-c", "-q", "1", "-U", "a", "-t", "a", "--since", "1h"];
+    let mut child = subscriber(&broker, &[&["-p", &port, "-C", "2"], &anew[..]].concat());
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "old");
+    let state = || broker.get("clients/subscriber");
+    broker.until("the acknowledgement", || state()["lag_events"] == 0);
+    let api = format!("http://127.0.0.1:{}", broker.http);
+    let kicked = run(&["client", "kick", "subscriber", "--api", &api]);
+    assert!(kicked.status.success(), "{}", text(&kicked.stderr));
+    publish("new");
+    assert_eq!(lines.next().unwrap().unwrap(), "new");
+    assert!(child.wait().unwrap().success());
 }
 
 #[test]
