@@ -149,6 +149,16 @@ def test_a_session_outlasts_a_password_but_not_its_user(world: World) -> None:
             assert (client.code, client.has_session) == (0, False)
 
 
+def test_a_tenant_takes_the_session_of_a_user_that_has_left_it(world: World) -> None:
+    world.api.done("PUT", "tenants/former", {})
+    add_user(world.api, "changer", tenant="former")
+    leave_session(world.node, "changer", "van", "tenants/former/news")
+    world.api.done("PUT", "users/changer", {"tenant": "", "password": f"another-{PASSWORD}"})
+    assert "former:van" in world.api.call("GET", "clients").text
+    world.api.done("DELETE", "tenants/former")
+    until(lambda: "former:van" not in world.api.call("GET", "clients").text)
+
+
 def test_a_will_needs_a_user_that_exists_and_a_tenant_that_is_active(world: World) -> None:
     world.api.done("PUT", "tenants/paused", {})
     with ExitStack() as stack:

@@ -154,9 +154,8 @@ pub(crate) async fn change<T: Send + 'static>(
 ) -> Result<T, HttpProblem> {
     let api = &access.api;
     let (node, plan) = (&*api.node, Arc::new(plan));
-
-    let _turn = api.account_turn.lock().await;
     for _ in 0..PLANS_MAX {
+        let turn = api.account_turn.lock().await;
         let based_on = newest_revision(node).await?;
         // The guard has proved the caller before the body came, and by an older revision.
         let caller = access.proof.caller(api).await?;
@@ -177,7 +176,7 @@ pub(crate) async fn change<T: Send + 'static>(
             based_on,
             keeps_revision: false,
         };
-        if change.changes.is_empty() || change_accounts(node, change).await? {
+        if change.changes.is_empty() || change_accounts(node, change, turn).await? {
             return Ok(answer);
         }
     }

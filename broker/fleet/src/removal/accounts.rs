@@ -16,6 +16,7 @@ use meridian_node::accounts::{newest_revision, propose, record};
 use meridian_node::node::Node;
 use meridian_shard::accounts::{REMOVAL, TENANT, USER};
 use meridian_shard::log;
+use tokio::sync::MutexGuard;
 
 use super::error::RemovalError;
 use super::records::{self, RemovedOwner};
@@ -25,10 +26,12 @@ use super::{scrub_plan, tenant};
 /// A request leaves the rest of a removal to the leader after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes a change of the accounts. Returns false if another change came first.
+/// Makes a change of the accounts. Returns false if another change came first. `turn` ends before
+/// the data of removed accounts go, so that other tenants' changes do not wait for that.
 pub async fn change_accounts(
     node: &Node,
     mut change: log::ChangeAccounts,
+    turn: MutexGuard<'_, ()>,
 ) -> Result<bool, RemovalError> {
     let mut marks = node.broker.auth.cluster().removal_marks();
     let (mut removed, mut reused) = (RemovalMarks::new(), RemovalMarks::new());
@@ -50,6 +53,7 @@ pub async fn change_accounts(
     if !propose(node, change).await? {
         return Ok(false);
     }
+    drop(turn);
     let first_pass = Box::pin(remove_data(node, &removed, RemovalPass::First));
     if let Ok(Err(error)) = runtime::timeout(REQUEST_TIMEOUT, first_pass).await {
         tracing::info!(%error, "The data of a removed account will be deleted later");

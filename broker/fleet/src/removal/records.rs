@@ -125,11 +125,16 @@ impl<'a> RemovedOwner<'a> {
         }
     }
 
-    pub(super) fn has_user(&self, name: &str) -> bool {
+    fn has_user(&self, name: &str) -> bool {
         self.users.contains(name)
             || self
                 .tenant
                 .is_some_and(|tenant| tenant.short_user(name) != name)
+    }
+
+    /// A user that has left a tenant no longer finds its sessions there, so they are the tenant's.
+    pub(super) fn has_session(&self, client_id: &str, user: &str) -> bool {
+        self.has_user(user) || self.tenant.is_some_and(|tenant| tenant.owns_id(client_id))
     }
 
     fn has_device(&self, key: &str) -> bool {

@@ -52,7 +52,7 @@ impl<'a> SessionEnds<'a> {
                 .map(|(id, it)| (id, it.clone()));
             for (client_id, session) in whole.chain(absent) {
                 if (pass == RemovalPass::Last || session.node.is_none())
-                    && owner.has_user(&session.owner)
+                    && owner.has_session(client_id, &session.owner)
                 {
                     let end = log::EndSession {
                         client_id: client_id.to_owned(),
@@ -64,7 +64,7 @@ impl<'a> SessionEnds<'a> {
             for once in state.leaving_wills() {
                 if state
                     .leaving_will(&once)
-                    .is_some_and(|will| owner.has_user(&will.publisher_user))
+                    .is_some_and(|will| owner.has_session(&once.client_id, &will.publisher_user))
                 {
                     let dropped = log::WillPublished {
                         client_id: once.client_id,
