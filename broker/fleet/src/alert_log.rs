@@ -58,8 +58,8 @@ fn place(node: &Node, alert: &Alert) -> Option<String> {
     // Each reader of the alert sees the fences of its region, and may see no others.
     let region = VisibleRegions::only([alert.region.clone()]);
     let fences = VisibleFences::read(node, &Scope::of_owner(None, &region));
-    let around = fences.iter().filter(|(_, fence)| fence.contains(at));
-    let names = Vec::from_iter(around.map(|(_, fence)| match fence.name() {
+    let around = fences.containing(&alert.region, at);
+    let names = Vec::from_iter(around.iter().map(|fence| match fence.name() {
         "" => fence.id(),
         name => name,
     }));

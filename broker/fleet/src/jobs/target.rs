@@ -8,6 +8,7 @@ use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
 use meridian_queries::located::candidates_in;
 use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
+use meridian_queries::selected_keys::keys_of_scope;
 use meridian_shard::vehicles::Vehicles;
 
 use crate::job_record::{JobRecord, JobTarget};
@@ -99,8 +100,9 @@ impl<'a> TargetSearch<'a> {
     /// The keys of the devices that may be in the target, sorted.
     async fn candidates(&self) -> Result<Vec<String>, QueryFailure> {
         let Some(area) = self.area() else {
-            let all = self.vehicles.after("");
-            let members = all.filter(|(_, vehicle)| vehicle.group == self.target.group);
+            let keys = keys_of_scope(self.node, &self.scope);
+            let own = self.vehicles.among(&keys, "");
+            let members = own.filter(|(_, vehicle)| vehicle.group == self.target.group);
             return Ok(members.map(|(key, _)| key.to_owned()).collect());
         };
         let keys = candidates_in(self.node, &self.scope, area, self.fences_revision).await?;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_auth::{Scope, VisibleRegions};
-use meridian_geo_engine::Fence;
+use meridian_geo_engine::{Coordinate, Fence};
 use meridian_node::node::Node;
 use meridian_shard::{FenceStore, log};
 
@@ -40,6 +40,14 @@ impl VisibleFences {
     pub fn iter(&self) -> impl Iterator<Item = (&log::FenceRecord, &Arc<Fence>)> {
         let all = self.all.records().zip(self.all.iter());
         all.filter(|(_, fence)| self.covers(fence))
+    }
+
+    /// Those that apply in `region` and contain `at`, by id. Other tenants' fences cost nothing.
+    pub fn containing(&self, region: &str, at: Coordinate) -> Vec<Arc<Fence>> {
+        let index = self.all.index();
+        let concerns = |fence: &Fence| fence.applies_in(region) && self.covers(fence);
+        let found = index.containing_where(region, at, concerns).fences;
+        found.into_iter().cloned().collect()
     }
 
     /// The revision of all fences. It counts the changes of others, so it is not for a tenant.
