@@ -8,6 +8,7 @@
 mod coverage;
 mod protobuf;
 
+use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -24,6 +25,12 @@ const QUEUE: &str = "$queue/";
 /// Topic of a message: one level or more, no wildcard [MQTT-4.7.1-1].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Text);
+
+impl Borrow<str> for TopicName {
+    fn borrow(&self) -> &str {
+        self.as_str()
+    }
+}
 
 /// Filter of a subscription: a pattern of topic names, with a group if the subscription is shared.
 ///

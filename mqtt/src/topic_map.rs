@@ -167,13 +167,13 @@ impl<V> TopicMap<V> {
     }
 
     /// The value of `topic`.
-    pub fn get(&self, topic: &TopicName) -> Option<&V> {
-        self.values.get(topic).map(Box::as_ref)
+    pub fn get(&self, topic: &(impl Borrow<str> + ?Sized)) -> Option<&V> {
+        self.values.get::<str>(topic.borrow()).map(Box::as_ref)
     }
 
     /// Mutable value of `topic`.
-    pub fn get_mut(&mut self, topic: &TopicName) -> Option<&mut V> {
-        self.values.get_mut(topic).map(Box::as_mut)
+    pub fn get_mut(&mut self, topic: &(impl Borrow<str> + ?Sized)) -> Option<&mut V> {
+        self.values.get_mut::<str>(topic.borrow()).map(Box::as_mut)
     }
 
     /// All topics and values, in the order of levels.

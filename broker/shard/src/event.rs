@@ -3,6 +3,7 @@
 //! `apply ─► **event log** ─► live subscribers, persistent sessions, sinks`. Each reader keeps its
 //! own offset.
 
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -12,10 +13,16 @@ use crate::log;
 use crate::offset::Offset;
 use crate::store::Writes;
 
+/// Room for the hyphen and the digits of an offset below a trillion.
+const OFFSET_TEXT_BYTES: usize = 13;
+
 /// The id of an event: the same on every replica and after every failover.
 #[must_use]
 pub fn event_id(shard: &str, offset: u64) -> String {
-    format!("{shard}-{offset}")
+    // `format!` would grow its text twice, for each position on each replica.
+    let mut id = String::with_capacity(shard.len() + OFFSET_TEXT_BYTES);
+    write!(id, "{shard}-{offset}").expect("a string takes any text");
+    id
 }
 
 /// The range of offsets in the event log. The records themselves are in the store.

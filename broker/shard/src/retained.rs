@@ -72,18 +72,22 @@ impl RetainedMessages {
         position: &meridian_proto::v1::EnrichedPosition,
         writes: &mut dyn Writes,
     ) {
-        let Some(name) = topic_name(topic) else {
-            return;
-        };
+        let key = keys::named(keys::RETAINED, topic);
         let retained = log::Retained {
             body: Some(log::retained::Body::Position(position.clone())),
             next_offset: position.offset + 1,
         };
-        writes.put(
-            &keys::named(keys::RETAINED, topic),
-            &retained.encode_to_vec(),
-        );
-        self.insert(name, retained);
+        // A position has no user and no expiry, so only the bytes change if it replaces another.
+        if let Some(known) = self.by_topic.get_mut(topic)
+            && message_of(known).is_none()
+        {
+            self.kept.change(kept(known), kept(&retained));
+            writes.put(&key, &retained.encode_to_vec());
+            *known = retained;
+        } else if let Some(name) = topic_name(topic) {
+            writes.put(&key, &retained.encode_to_vec());
+            self.insert(name, retained);
+        }
     }
 
     fn insert(&mut self, topic: TopicName, retained: log::Retained) {
@@ -211,7 +215,7 @@ impl RetainedMessages {
 
     /// Reads the positions of these topics: see [`meridian_geo_engine::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, topics: impl Iterator<Item = String>) {
-        let topics = Vec::from_iter(topics.filter_map(|topic| topic_name(&topic)));
+        let topics = Vec::from_iter(topics);
         for retained in Vec::from_iter(topics.iter().filter_map(|it| self.by_topic.get(it))) {
             if let Some(log::retained::Body::Position(old)) = &retained.body {
                 // The allocator gives their memory to the next position.
@@ -223,7 +227,7 @@ impl RetainedMessages {
 
     /// The reported position that is retained for a topic.
     pub(crate) fn position(&self, topic: &str) -> Option<&meridian_proto::v1::EnrichedPosition> {
-        match self.by_topic.get(&topic_name(topic)?)?.body.as_ref()? {
+        match self.by_topic.get(topic)?.body.as_ref()? {
             log::retained::Body::Position(position) => Some(position),
             log::retained::Body::Message(_) => None,
         }

@@ -54,6 +54,9 @@ use crate::retained::RetainedMessages;
 use crate::session::StoredSessions;
 use crate::store::{Reads, Writes};
 
+/// The effects of a reported position: its message, its result and its event.
+const EFFECTS_OF_FIX: usize = 3;
+
 /// A shard's state.
 pub struct ShardState {
     shard: String,
@@ -200,6 +203,7 @@ impl ShardState {
         let admitted = self.applied_batches.admit(&entry);
         let first = entry.first + admitted.start as u64;
         let mut replies = Vec::with_capacity(admitted.len());
+        effects.reserve(EFFECTS_OF_FIX * admitted.len());
         let mut commands = entry.commands;
         let mut commands = commands.drain(admitted);
         while commands.len() > 0 {

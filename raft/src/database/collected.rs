@@ -205,8 +205,7 @@ impl Database {
             moment,
             prefix,
         })?;
-        self.write_net(prefix, &NetChanges::of(&[changes]))
-            .map(drop)
+        self.write_batches(prefix, vec![changes]).map(drop)
     }
 
     /// `is_needed` gets the first event that the unwritten changes touch.
@@ -244,7 +243,7 @@ impl Database {
         if batches.is_empty() {
             return Ok(Vec::new());
         }
-        let written = self.write_net(&group.prefix, &NetChanges::of(&batches));
+        let written = self.write_batches(&group.prefix, batches);
         self.collected.bytes.fetch_sub(bytes, Ordering::Relaxed);
         let failure = written.as_ref().err().map(|error| {
             let name = group.prefix.strip_suffix(&[0]).unwrap_or_default();
@@ -261,7 +260,29 @@ impl Database {
     }
 
     /// Writes one batch of RocksDB. Returns the ranges that it deletes.
-    fn write_net(&self, prefix: &[u8], net: &NetChanges<'_>) -> io::Result<Vec<KeyRange>> {
+    fn write_batches(
+        &self,
+        prefix: &[u8],
+        batches: Vec<BatchChanges>,
+    ) -> io::Result<Vec<KeyRange>> {
+        let net = NetChanges::of(&batches);
+        let (batch, deleted) = self.batch_of(prefix, &net)?;
+        let held = net.held.iter();
+        let held = Vec::from_iter(held.map(|(key, it)| ([prefix, key].concat(), Arc::clone(it))));
+        let has_detached = net.has_detached;
+        // The memory table makes one more copy of a large import, and can use this memory for it.
+        drop(net);
+        drop(batches);
+        let written = self.write_state(batch, &held, has_detached);
+        written.map(|()| deleted).map_err(io::Error::other)
+    }
+
+    /// The batch with the rows and the events of `net`, and the ranges that it deletes.
+    fn batch_of(
+        &self,
+        prefix: &[u8],
+        net: &NetChanges<'_>,
+    ) -> io::Result<(WriteBatch, Vec<KeyRange>)> {
         let state = self.column(Family::State);
         let mut batch = WriteBatch::with_capacity_bytes(
             net.bytes + net.rows.len() * (prefix.len() + ROW_HEAD_BYTES),
@@ -292,10 +313,7 @@ impl Database {
             let purged = events.write(&mut batch, (net.purged_below, &net.events), makes_blocks)?;
             deleted.extend(purged.map(|(from, to)| (Family::Events, from, to)));
         }
-        let held = net.held.iter();
-        let held: Vec<_> = held.map(|(key, it)| (whole(key), Arc::clone(it))).collect();
-        let written = self.write_state(batch, &held, net.has_detached);
-        written.map(|()| deleted).map_err(io::Error::other)
+        Ok((batch, deleted))
     }
 }
 

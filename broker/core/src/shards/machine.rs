@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
+use meridian_base::free_pages;
 use meridian_proto::NodeId;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
 use meridian_shard::facts::{DEVICES_BY_TENANT, SEVERITIES};
@@ -23,6 +24,11 @@ use crate::accounts::CurrentAccounts;
 use crate::severity::Severities;
 use crate::spans;
 use crate::vehicles::FleetDescriptions;
+
+/// A command with one position has more bytes than this in an entry.
+const FIX_COMMAND_BYTES: usize = 160;
+/// A longer entry may be a single large command.
+const RESERVED_COMMANDS_MAX: usize = 256;
 
 /// Receives the effects of each applied batch, in log order, before any waiter is answered.
 pub trait EffectSink: Send + Sync + 'static {
@@ -114,7 +120,13 @@ impl ShardMachine {
 /// # Errors
 /// The bytes are no entry.
 pub fn decode_entry(committed: &Committed) -> Result<log::Entry, prost::DecodeError> {
-    let mut entry = log::Entry::decode(committed.payload.clone())?;
+    // Commands are large values, which a growing list would copy several times.
+    let likely_commands = committed.payload.len() / FIX_COMMAND_BYTES + 1;
+    let mut entry = log::Entry {
+        commands: Vec::with_capacity(likely_commands.min(RESERVED_COMMANDS_MAX)),
+        ..Default::default()
+    };
+    entry.merge(committed.payload.clone())?;
     if let Some(attachment) = &committed.attachment {
         entry.merge(attachment.clone())?;
     }
@@ -290,7 +302,11 @@ impl StateMachine for MetaMachine {
                 None
             }
         };
+        // The log has copied a large entry twice, and its records were decoded.
+        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
+        free_pages::release_after(bytes);
         let replies = entries.iter().map(apply).collect();
+        free_pages::release_after(bytes);
         self.changed.send_modify(|count| *count += 1);
         replies
     }
