@@ -67,8 +67,8 @@ def kill_majority(servers: Servers) -> tuple[list[int], list[str]]:
     return [at for at in range(len(servers.ports)) if at + 1 not in killed], down[killed]
 
 
-def measure(servers: Servers, regions: int, count: int) -> list[str] | None:
-    """The COLUMNS; None if a session could not begin."""
+def measure(servers: Servers, regions: int, count: int) -> tuple[list[str], bool]:
+    """The COLUMNS, and whether each tried device was served."""
     nodes = len(servers.ports)
 
     def begin(number: int) -> bool:
@@ -77,8 +77,7 @@ def measure(servers: Servers, regions: int, count: int) -> list[str] | None:
 
     with ThreadPoolExecutor(CLIENTS_MAX) as clients:
         if failed := count - sum(clients.map(begin, range(count))):
-            print(f"{failed} devices could not subscribe", file=sys.stderr)
-            return None
+            sys.exit(f"{failed} devices could not subscribe")
         time.sleep(CLOSE_S)
         # Each session has one subscription, which only the nodes that hold the session know.
         stored = int(servers.metric("meridian_subscriptions"))
@@ -86,12 +85,13 @@ def measure(servers: Servers, regions: int, count: int) -> list[str] | None:
         others = [region for region in range(regions) if f"bench-{region}" not in down]
         sample = list(itertools.product(others, range(min(SAMPLE, count // regions))))
 
-        def served(prefix: str) -> str:
+        def served(prefix: str) -> int:
             tries = [clients.submit(is_served, servers.ports[left[device % len(left)]], region,
                                     f"{prefix}{device}", servers.http_ports[left[0]])
                      for region, device in sample]
-            return f"{sum(one.result() for one in tries)} of {len(tries)}"
+            return sum(one.result() for one in tries)
 
-        regions_down = regions - len(others)
-        return [f"{stored // nodes:,}", str(regions_down), str(len(down) - regions_down),
-                served(""), served("new-")]
+        regions_down, counts = regions - len(others), [served(""), served("new-")]
+        cells = [f"{stored // nodes:,}", str(regions_down), str(len(down) - regions_down),
+                 *(f"{count} of {len(sample)}" for count in counts)]
+        return cells, min(counts) == len(sample)
