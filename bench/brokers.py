@@ -130,8 +130,8 @@ class Servers:
     def logs(self) -> str:
         return "".join(log.read_text() for log in sorted(self.folder.glob("*.log")))
 
-    def wait_until(self, answers: Callable[[], object]) -> None:
-        deadline = time.monotonic() + START_TIMEOUT_S
+    def wait_until(self, answers: Callable[[], object], timeout_s: int = START_TIMEOUT_S) -> None:
+        deadline = time.monotonic() + timeout_s
         while True:
             with contextlib.suppress(OSError):
                 answers()

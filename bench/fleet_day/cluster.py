@@ -17,6 +17,8 @@ import brokers
 from moving_fleet import free_ports
 
 REGIONS, FENCES = 3, 1000
+# Longest start of a node. It applies the positions that it has missed, on cores that may be full.
+CATCH_UP_S = 300
 # The limits are the defaults, unlike those of the other benchmarks.
 NODE = brokers.NODE + """
 [listeners.tls]
@@ -92,9 +94,9 @@ class Cluster:
 
     def wait_for(self, node: int) -> None:
         address = ("127.0.0.1", self.servers.ports[node])
-        self.servers.wait_until(lambda: socket.create_connection(address).close())
+        self.servers.wait_until(lambda: socket.create_connection(address).close(), CATCH_UP_S)
         if self.is_meridian:
-            self.servers.wait_until(lambda: self.servers.ask(node, "/readyz"))
+            self.servers.wait_until(lambda: self.servers.ask(node, "/readyz"), CATCH_UP_S)
 
     def running(self) -> list[int]:
         processes = self.servers.processes
