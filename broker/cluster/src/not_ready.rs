@@ -54,10 +54,15 @@ pub enum NotReady {
         /// The links, in words.
         links: Vec<String>,
     },
-    /// Groups that have no leader with a majority, or that this node has not caught up with.
+    /// Groups that cannot serve here, of which at least one has no leader with a majority.
     NoLeader {
         /// Their names.
         groups: Vec<String>,
+    },
+    /// Shards that have a leader, and whose logs this node still applies.
+    CatchingUp {
+        /// Their names.
+        shards: Vec<String>,
     },
 }
 
@@ -89,7 +94,8 @@ impl NotReady {
             NotReady::Standby { .. } => "standby",
             NotReady::Refused { .. } => "refused",
             NotReady::OneWay { .. } => "one_way",
-            NotReady::NoLeader { .. } => "no_leader",
+            // Alerts of operators expect one code for both.
+            NotReady::NoLeader { .. } | NotReady::CatchingUp { .. } => "no_leader",
         }
     }
 
@@ -119,6 +125,7 @@ impl NotReady {
             NotReady::Refused { reasons, .. } => format!("refused: {}", reasons.join("; ")),
             NotReady::OneWay { links } => links.join("; "),
             NotReady::NoLeader { groups } => format!("no leader: {}", groups.join(" ")),
+            NotReady::CatchingUp { shards } => format!("catching up: {}", shards.join(" ")),
         }
     }
 
@@ -148,6 +155,9 @@ impl NotReady {
             NotReady::Refused { next_step, .. } => next_step,
             NotReady::OneWay { .. } => ONE_WAY_STEP,
             NotReady::NoLeader { .. } => NO_MAJORITY,
+            NotReady::CatchingUp { .. } => {
+                "wait: the other nodes serve these shards, and this node applies the entries that it has missed"
+            }
         }
     }
 
@@ -227,5 +237,16 @@ mod tests {
             ]
         );
         assert!(all.iter().all(|reason| !reason.next_step().is_empty()));
+    }
+
+    #[test]
+    fn a_node_that_catches_up_keeps_its_code_and_asks_for_no_other_node() {
+        let shards = vec!["hel".to_owned()];
+        let remedy = NotReady::CatchingUp { shards }.remedy();
+        assert_eq!(
+            (&*remedy.code, &*remedy.reason),
+            ("no_leader", "catching up: hel")
+        );
+        assert!(remedy.next_step.starts_with("wait"));
     }
 }

@@ -183,12 +183,29 @@ impl Readiness {
             // The region that keeps this node out is not lost, and needs no successor.
             return Some(self.kept_out().unwrap_or(NotReady::Standby { lag }));
         }
-        let groups: Vec<String> = self
-            .lacking_except(is_excused)
-            .into_iter()
-            .map(str::to_owned)
-            .collect();
-        (!groups.is_empty()).then(|| self.kept_out().unwrap_or(NotReady::NoLeader { groups }))
+        let lacking = self.lacking_except(is_excused);
+        if lacking.is_empty() {
+            return None;
+        }
+        let groups = lacking.iter().map(ToString::to_string).collect();
+        let known = self.kept_out().or_else(|| self.catching_up(&lacking));
+        Some(known.unwrap_or(NotReady::NoLeader { groups }))
+    }
+
+    /// The reason why `groups` cannot serve here, if this node only has to apply their logs.
+    #[must_use]
+    pub fn catching_up(&self, groups: &[&str]) -> Option<NotReady> {
+        let peers = self.groups.transport.peers();
+        let is_behind = |shard: &Shard| {
+            shard.has_replica()
+                && !shard.leading.has_caught_up()
+                && !shard.is_down()
+                && self.is_led(&self.groups.shard_status(shard), &peers)
+        };
+        let are_behind = |name: &&str| self.groups.shards.named(name).is_some_and(is_behind);
+        (!groups.is_empty() && groups.iter().all(are_behind)).then(|| NotReady::CatchingUp {
+            shards: groups.iter().map(ToString::to_string).collect(),
+        })
     }
 
     /// Whether a group of this node can have no leader before other nodes are started: half of its

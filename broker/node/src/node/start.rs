@@ -198,9 +198,11 @@ impl Node {
     /// Reports that the start waits for other nodes, with the `effect` of their absence. Returns
     /// whether they run, and keep this node out.
     fn report_wait(&self, startup: &Startup, effect: &str) -> bool {
-        let kept_out = self.cluster.readiness.kept_out();
-        let (reason, next_step) = match &kept_out {
-            Some(kept_out) => (kept_out.reason(), kept_out.next_step()),
+        let readiness = &self.cluster.readiness;
+        let kept_out = readiness.kept_out();
+        let catching_up = || readiness.catching_up(&readiness.lacking_groups());
+        let (reason, next_step) = match kept_out.clone().or_else(catching_up) {
+            Some(known) => (known.reason(), known.next_step()),
             None => absent_nodes(effect, &self.cluster.groups.transport.peers()),
         };
         startup.wait(reason, next_step, self.cluster.readiness.lacks_nodes());
