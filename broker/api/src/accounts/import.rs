@@ -9,6 +9,7 @@ use meridian_auth::ClusterUser;
 use meridian_base::{free_pages, runtime};
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::json_items;
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -320,12 +321,16 @@ pub(crate) async fn import(
     let reader = access.clone();
     let checked = runtime::blocking(move || {
         let (checked, size) = (CheckedImport::read(&body, &reader), body.len());
-        drop(body);
+        // A trial changes nothing, so it is planned only once.
+        let body = Some(body).filter(|_| !is_trial).unwrap_or_default();
         free_pages::release_after(size);
-        checked
+        checked.map(|checked| (Mutex::new(Some(checked)), body))
     });
-    let checked = checked.await?;
+    let (first, body) = checked.await?;
     let result = store::change(&access, move |access| {
+        // Checked rules take several times their body, so a further plan reads the body again.
+        let checked = first.lock().take();
+        let checked = checked.map_or_else(|| CheckedImport::read(&body, access), Ok)?;
         let (mut plan, result) = checked.plan(access)?;
         (plan.denies_others, plan.is_trial) = (denies_others, is_trial);
         Ok((plan, result))

@@ -76,7 +76,6 @@ impl FenceAttachments {
 
 /// The entry with a change, without the time that each leader adds.
 fn attachment(change: Vec<u8>) -> Attachment {
-    free_pages::release_after(change.len());
     let attached = log::AttachedFences {
         id: Attachment::id_of(&change),
         change: change.into(),
@@ -88,7 +87,10 @@ fn attachment(change: Vec<u8>) -> Attachment {
         }],
         ..Default::default()
     };
-    Attachment::new(entry.encode_to_vec().into())
+    let encoded = entry.encode_to_vec();
+    drop(entry);
+    free_pages::release_after(encoded.len());
+    Attachment::new(encoded.into())
 }
 
 /// Gives a shard that this node leads the fences of the meta group, and reviews its devices.
