@@ -43,7 +43,10 @@ class Client:
     def take(self, message):
         body = json.loads(message.payload)
         if message.topic == LOST:
-            self.lost = body["lost"]
+            # A notice includes an earlier one only if that was not acknowledged yet.
+            again = {(lost["shard"], lost["first_event_id"]) for lost in body["lost"]}
+            self.lost = [lost for lost in self.lost
+                         if (lost["shard"], lost["first_event_id"]) not in again] + body["lost"]
         else:
             self.got.append(body if isinstance(body, int) else body["ts"] // 1000 - FIRST_FIX_S)
 
@@ -60,7 +63,7 @@ def run(clients, is_done):
     """Serves the clients. The first one gets its messages before the others."""
     deadline = time.monotonic() + 60
     while not is_done():
-        assert time.monotonic() < deadline, [(it.name, len(it.got)) for it in clients]
+        assert time.monotonic() < deadline, [(it.name, len(it.got), it.lost) for it in clients]
         ready = select.select([client.mqtt.socket() for client in clients], [], [], 0.05)[0]
         for client in clients:
             if client.mqtt.socket() in ready:
