@@ -21,8 +21,8 @@ use crate::database::{
 use crate::log_files::{self, LogFiles};
 use crate::stored_log::LogReader;
 
-/// How often the log files are read. A running node may append to them or free one meanwhile, which
-/// looks like damage.
+/// How often the tables and the log files are read. A running node may append to a file or delete
+/// one meanwhile, which looks like damage.
 const ATTEMPTS: usize = 5;
 
 /// The states of all groups in a data directory.
@@ -57,16 +57,18 @@ fn open_read_only(path: &Path) -> io::Result<DB> {
     // Otherwise RocksDB creates a log file, which the user of the node may be unable to
     // replace.
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
-    let db = DB::open_cf_descriptors_read_only(&options, path, columns(None), false);
-    db.map_err(io::Error::other)
+    let open = || DB::open_cf_descriptors_read_only(&options, path, columns(None), false);
+    read_beside_node(open).map_err(io::Error::other)
 }
 
 fn read_log_files(path: &Path) -> io::Result<LogFiles> {
-    let mut read = log_files::recover(path);
-    for _ in 1..ATTEMPTS {
-        read = read.or_else(|_| log_files::recover(path));
-    }
+    let read = read_beside_node(|| log_files::recover(path));
     Ok(read.map_err(io::Error::other)?.files)
+}
+
+/// The first success of `read`, or its last error.
+fn read_beside_node<T, E>(read: impl Fn() -> Result<T, E>) -> Result<T, E> {
+    (1..ATTEMPTS).fold(read(), |result, _| result.or_else(|_| read()))
 }
 
 impl StoredStates {
