@@ -296,17 +296,24 @@ impl StateMachine for MetaMachine {
         let mut store = Store(writes);
         let apply = |committed: &Committed| match log::MetaEntry::decode(committed.payload.clone())
         {
-            Ok(entry) => Some(self.apply_one(entry, &mut store)),
+            Ok(entry) => {
+                // The log has copied a large import twice. Fences release their pages once, on
+                // their way to the shards: each further time delays the positions of all tenants.
+                let bytes = match entry.put_fences {
+                    Some(_) => 0,
+                    None => committed.payload.len(),
+                };
+                free_pages::release_after(bytes);
+                let reply = self.apply_one(entry, &mut store);
+                free_pages::release_after(bytes);
+                Some(reply)
+            }
             Err(error) => {
                 tracing::error!(index = committed.index, %error, "Could not decode an entry of the meta log");
                 None
             }
         };
-        // The log has copied a large entry twice, and its records were decoded.
-        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
-        free_pages::release_after(bytes);
         let replies = entries.iter().map(apply).collect();
-        free_pages::release_after(bytes);
         self.changed.send_modify(|count| *count += 1);
         replies
     }
