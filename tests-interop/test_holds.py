@@ -184,7 +184,7 @@ def test_a_broken_line_of_the_receiver_costs_no_kept_position(node, example, lan
     device.measure(first)
     messages(office, 1)
     device.wait_until_it_keeps(0)
-    kept = [fix(200), fix(400)]
+    kept = [fix(200, attrs={"note": 'a "}" and a \\'}), fix(400)]
     device.measure(kept[0])
     print('{"ts":17', '{"ts":17' + json.dumps(fix(300)), sep="\n", file=device.process.stdin)
     device.measure(kept[1])

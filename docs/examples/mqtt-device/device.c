@@ -57,12 +57,21 @@ static void drop(int count)
 }
 
 /* One broken line would make the message with all kept positions unreadable. */
-static bool is_flat_object(const char *line)
+static bool is_whole_object(const char *line)
 {
-    const char *end = strchr(line, '}');
-    if (strrchr(line, '{') == line && end && end[1 + strspn(end + 1, " ")] == '\0')
+    const char *at = line + strspn(line, " ");
+    int depth = *at == '{';
+    for (bool is_in_text = false; depth && *++at;) {
+        if (is_in_text && *at == '\\' && at[1])
+            at++;
+        else if (*at == '"')
+            is_in_text = !is_in_text;
+        else if (!is_in_text)
+            depth += (*at == '{') - (*at == '}');
+    }
+    if (line[strspn(line, " ")] == '{' && *at == '}' && at[1 + strspn(at + 1, " ")] == '\0')
         return true;
-    warnx("skipped a line that is no flat JSON object: %s", line);
+    warnx("skipped a line that is no whole JSON object: %s", line);
     return false;
 }
 
@@ -73,7 +82,7 @@ static bool read_line(FILE *file)
     size_t size = 0;
     /* The power may have failed in the middle of the last stored line. */
     bool is_whole = getline(&line, &size, file) > 0 && (file == stdin || !feof(file));
-    if (is_whole && strtok(line, "\r\n") && is_flat_object(line))
+    if (is_whole && strtok(line, "\r\n") && is_whole_object(line))
         kept[kept_count++] = line;
     else
         free(line);
