@@ -18,7 +18,6 @@ use meridian_geo_engine::QuietZone;
 use meridian_mqtt::packet::{PacketId, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Delivery;
-use meridian_mqtt::topic::TopicFilter;
 use meridian_proto::NodeId;
 use meridian_shard::{ConnectionEpoch, SessionEpoch};
 use parking_lot::Mutex;
@@ -27,6 +26,7 @@ use tokio::sync::oneshot;
 use super::backlog::{Backlog, BacklogSnapshot};
 use super::client_connection::ClientConnection;
 use super::connection_id::{ConnectionId, RefusedConnections};
+use super::filters::Filters;
 use super::shared_delivery::SharedDelivery;
 use crate::router::ShardIndex;
 
@@ -71,62 +71,6 @@ pub enum Mail {
     /// This happens when all packets that had already arrived here are read, and, if they ended the
     /// connection, when the end is processed.
     Successor(oneshot::Sender<()>),
-}
-
-/// The filters of a session, sorted. Most sessions have one, some have a thousand.
-#[derive(Debug, Default)]
-pub struct Filters(Vec<TopicFilter>);
-
-impl Filters {
-    /// Whether `filter` is among them.
-    #[must_use]
-    pub fn contains(&self, filter: &TopicFilter) -> bool {
-        self.0.binary_search(filter).is_ok()
-    }
-
-    /// Adds one, if it is new.
-    pub fn insert(&mut self, filter: TopicFilter) {
-        if let Err(at) = self.0.binary_search(&filter) {
-            self.0.insert(at, filter);
-        }
-    }
-
-    /// Removes a filter. Returns false if it is not among them.
-    pub fn remove(&mut self, filter: &TopicFilter) -> bool {
-        let place = self.0.binary_search(filter);
-        place.map(|at| self.0.remove(at)).is_ok()
-    }
-
-    /// Keeps the filters for which `stays` returns true.
-    pub fn retain(&mut self, stays: impl FnMut(&TopicFilter) -> bool) {
-        self.0.retain(stays);
-    }
-
-    /// All filters.
-    pub fn iter(&self) -> impl Iterator<Item = &TopicFilter> {
-        self.0.iter()
-    }
-
-    /// Number of filters.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether there are no filters.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-impl IntoIterator for Filters {
-    type Item = TopicFilter;
-    type IntoIter = std::vec::IntoIter<TopicFilter>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
-    }
 }
 
 impl Mail {

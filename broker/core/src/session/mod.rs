@@ -3,6 +3,7 @@
 mod backlog;
 mod client_connection;
 mod connection_id;
+mod filters;
 mod levels;
 mod mailbox;
 mod registry;
@@ -16,10 +17,9 @@ use std::time::Duration;
 pub use backlog::{Backlog, BacklogSnapshot, SLOW_AFTER_MS};
 pub use client_connection::ClientConnection;
 pub use connection_id::{ConnectionId, ConnectionIds};
+pub use filters::Filters;
 pub use levels::{Levels, SubscribedLevels};
-pub use mailbox::{
-    Filters, Mail, MailboxLimits, MailboxRefusal, SessionHandle, SessionHome, TakenMail,
-};
+pub use mailbox::{Mail, MailboxLimits, MailboxRefusal, SessionHandle, SessionHome, TakenMail};
 pub use registry::{PerUser, Registry, SessionQuota};
 pub use route::{MessageSource, Route, RouteOptions};
 pub use shared::{Division, SharedStrategy, has_device};
