@@ -10,6 +10,7 @@ import struct
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -129,6 +130,20 @@ def cluster(tmp_path: Path) -> Iterator[list[Node]]:
     finally:
         for node in nodes:
             node.kill()
+
+
+def test_imports_that_overtake_each_other_are_all_stored(cluster: list[Node]) -> None:
+    def import_users(number: int) -> list[str]:
+        names = [f"user-{number}-{at}" for at in range(5)]
+        users = [{"name": name, "password_hash": foreign_hash("x")} for name in names]
+        answer = api(cluster[number % 3], "POST", "accounts", {"users": users})
+        assert answer["users"]["added"] == len(names)
+        return names
+
+    # A node plans one change at a time, so only the changes of other nodes come first.
+    with ThreadPoolExecutor(len(cluster)) as callers:
+        imported = {name for names in callers.map(import_users, range(18)) for name in names}
+    until(lambda: {user["name"] for user in api(cluster[0], "GET", "users")["data"]} == imported)
 
 
 def test_changes_reach_the_clients_and_sessions_of_all_nodes(cluster: list[Node]) -> None:

@@ -190,3 +190,31 @@ def test_the_large_job_of_one_tenant_does_not_hold_up_another(fleets: Fleets) ->
     until(lambda: small.get(second)["state"] == "completed")
     assert large.get(first)["totals"]["waiting"] > 0
     large.done("POST", f"{first}/cancel")
+
+
+@pytest.mark.parametrize("target", [{"group": "North"}, {"bbox": [29, 64, 31, 66]}],
+                         ids=["group", "area"])
+def test_a_job_of_the_provider_reaches_a_tenant_only_if_it_names_its_region(
+        fleets: Fleets, target: dict[str, Any]) -> None:
+    provider, name = fleets.provider, next(iter(target))
+    add_tenant(provider, name, f"{name}:hel")
+    # The two targets have no device in common.
+    group, lon = ("North", 35) if name == "group" else ("South", 30)
+
+    def add_truck(region: str, device: str) -> None:
+        provider.report(region, device, lat=65, lon=lon)
+        provider.done("PUT", f"vehicles/{device}?region={region}", {"group": group})
+
+    def add_job(**more: Any) -> str:
+        job = {"name": "lock", "target": target, "wait_for_connection": False}
+        return f"jobs/{provider.done('POST', 'jobs', job | more)['id']}"
+
+    add_truck("hel", f"{name}-own")
+    add_truck(f"{name}:hel", "foreign")
+    of_provider, of_tenant = add_job(include_later=True), add_job(regions=[f"{name}:hel"])
+    add_truck(f"{name}:hel", "foreign-later")
+    add_truck("hel", f"{name}-own-later")
+    until(lambda: f"{name}-own-later" in ids(provider, f"{of_provider}/devices", "device"))
+    assert ids(provider, f"{of_provider}/devices", "device") == [f"{name}-own", f"{name}-own-later"]
+    assert ids(provider, f"{of_tenant}/devices", "device") == ["foreign"]
+    provider.done("POST", f"{of_provider}/cancel")
