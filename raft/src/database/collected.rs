@@ -26,10 +26,11 @@ use crate::long_work::{in_place, long_work};
 
 /// Longest time for which a change stays in memory.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// With this many bytes of all groups, the thread begins to write before its time.
-const WRITE_BYTES: usize = 4 << 20;
+/// With this many bytes of all groups, the thread begins to write before its time. Larger batches
+/// would get new pages from the system each time.
+const WRITE_BYTES: usize = 2 << 20;
 /// Above this, the thread does not keep up, and each group writes its own changes.
-const COLLECTED_BYTES_MAX: usize = 4 * WRITE_BYTES;
+const COLLECTED_BYTES_MAX: usize = 16 << 20;
 /// A group with fewer bytes does not: it would wait for the long write of another group.
 const OWN_WRITE_BYTES_MIN: usize = 512 << 10;
 /// The kind, the column family and the two lengths of a row in a batch of RocksDB, at most.

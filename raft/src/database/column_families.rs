@@ -13,6 +13,9 @@ const TABLE_WRITE_INTERVAL_US: i64 = 4000;
 const TABLE_WRITE_BYTES: u64 = 256 << 10;
 /// Writes of flushes that go before one of a compaction: the default of RocksDB.
 const FLUSHES_PER_COMPACTION: i32 = 10;
+/// A memory table grows in these steps. The allocator keeps blocks of this size for the next table,
+/// and gives those of the default size back to the system.
+const MEMORY_TABLE_BLOCK_BYTES: usize = 512 << 10;
 /// A process that may use this much memory gets larger memory tables.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 
@@ -63,6 +66,7 @@ fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
         _ => (64 << 20, 4),
     };
     options.set_write_buffer_size(table_bytes);
+    options.set_arena_block_size(MEMORY_TABLE_BLOCK_BYTES);
     options.set_max_write_buffer_number(tables_max);
     if name == COLUMNS[Family::Events as usize] {
         // Each new table has events of all groups, so it overlaps the whole next level. If that is
