@@ -83,6 +83,9 @@ def test_connections_share_their_rules_and_one_client_has_a_limit(provider: Api)
             assert (first.publish(f"tenants/zeta/{topic}", "") != NOT_AUTHORIZED) == is_allowed
     refused = zeta.call("PUT", "access-rules/a", {"publish": [f"%c/{at}" for at in range(501)]})
     assert refused.status == 409 and "the limit is 500" in refused.text
+    rules = [{"clients": [f"*-{at}"], "publish": ["tenants/zeta/a"]} for at in range(251)]
+    refused = zeta.call("POST", "accounts", {"rules": rules})
+    assert refused.status == 409 and "the limit is 250" in refused.text
 
 
 def test_a_request_needs_at_most_five_times_its_size(provider: Api) -> None:

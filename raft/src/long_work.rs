@@ -32,7 +32,7 @@ pub fn long_copy<T>(bytes: usize, copy: impl FnOnce() -> T) -> T {
 
 /// Does `work` while the other tasks of this thread go on in another one. Outside of a runtime, and
 /// in one with a single thread, `work` is simply done.
-pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
     if Handle::try_current().is_ok_and(has_threads) {
         tokio::task::block_in_place(work)

@@ -39,9 +39,36 @@ impl Binding {
         }
     }
 
+    /// The patterns of its users, and those of its client ids.
+    pub(super) fn patterns(&self) -> [Option<&[NamePattern]>; 2] {
+        [self.users.as_deref(), Some(&self.client_ids)]
+    }
+
     /// The beginnings of the names of its users, and of its client ids.
     pub(super) fn starts(&self) -> (Vec<String>, Vec<String>) {
-        (starts(self.users.as_deref()), starts(Some(&self.reserved)))
+        let ids = match self.users {
+            Some(_) => &self.reserved,
+            None => &self.client_ids,
+        };
+        (starts(self.users.as_deref()), starts(Some(ids)))
+    }
+
+    /// Whether it gives `client` its client id. `None` if it names neither the user nor the id.
+    fn allows(&self, client: NamedClient<'_>) -> Option<bool> {
+        let owner = self.tenant.as_deref();
+        if !client.follows(owner) {
+            return None;
+        }
+        let any = |patterns: &[NamePattern], name: &str| {
+            (patterns.iter()).any(|pattern| pattern.matches(name, client.short))
+        };
+        let has_id = |patterns: &[NamePattern]| client.ids().any(|id| any(patterns, id));
+        let has_user = (self.users.as_ref())
+            .is_none_or(|patterns| client.users(owner).any(|user| any(patterns, user)));
+        match has_user {
+            true => Some(has_id(&self.client_ids)),
+            false => has_id(&self.reserved).then_some(false),
+        }
     }
 }
 
@@ -50,26 +77,21 @@ impl Binding {
 /// A user that a binding names has only the client ids of its bindings, and a client id that a
 /// binding names is for the users of its bindings only: otherwise any other user could connect with
 /// it first, and keep its owner out for as long as the session lasts.
+///
+/// `of_user` has all bindings that name the user, and `of_id` all others that name the client id.
+/// Both may have more. They take turns, because one of the lists is usually short.
 pub(super) fn may_connect<'a>(
-    bindings: impl Iterator<Item = &'a Binding>,
+    of_user: impl Iterator<Item = &'a Binding>,
+    mut of_id: impl Iterator<Item = &'a Binding>,
     client: NamedClient<'_>,
 ) -> bool {
     let mut is_bound = false;
-    for binding in bindings.filter(|binding| client.follows(binding.tenant.as_deref())) {
-        let any = |patterns: &[NamePattern], name: &str| {
-            patterns
-                .iter()
-                .any(|pattern| pattern.matches(name, client.short))
-        };
-        let has_id = |patterns: &[NamePattern]| client.ids().any(|id| any(patterns, id));
-        let has_user = binding.users.as_ref().is_none_or(|patterns| {
-            let mut users = client.users(binding.tenant.as_deref());
-            users.any(|user| any(patterns, user))
-        });
-        if has_user && has_id(&binding.client_ids) {
-            return true;
+    for binding in of_user.flat_map(|binding| std::iter::once(binding).chain(of_id.next())) {
+        match binding.allows(client) {
+            Some(true) => return true,
+            Some(false) => is_bound = true,
+            None => {}
         }
-        is_bound |= has_user || has_id(&binding.reserved);
     }
-    !is_bound
+    !is_bound && of_id.all(|binding| binding.allows(client).is_none())
 }

@@ -1,30 +1,41 @@
-//! Limits the filters that the rules of the cluster give one client.
+//! Limits the filters that the rules of the cluster give one client, and the work of finding them.
 //!
 //! Only a change of the rules is refused, never a client: rules that are stored keep working. The
 //! clients are not known at that time. So a rule counts for all names that begin like one of its
 //! patterns.
 
-use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
 
 use super::file::{CheckedRule, FilterTemplate};
 
 /// The counted kinds, each with its limit. Clients share the filters without placeholders.
-const LIMITS: [(&str, usize); 2] = [
+const LIMITS: [(&str, usize); 3] = [
     ("topic filters", 100_000),
     ("placeholders in its topic filters", 500),
+    ("rules with different lists of users or clients", 250),
 ];
+/// So many patterns take as long to compare as one more rule.
+const PATTERNS_PER_RULE: usize = 100;
+
+/// With a secret key, so that no caller can make different lists count as one.
+static AUDIENCES: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// A number for each of [`LIMITS`].
-type FilterCounts = [usize; 2];
+type FilterCounts = [usize; 3];
 
 fn sum(a: FilterCounts, b: FilterCounts) -> FilterCounts {
-    [a[0] + b[0], a[1] + b[1]]
+    std::array::from_fn(|at| a[at] + b[at])
 }
 
 /// The filters that one rule gives, and the clients that may get them.
 #[derive(Debug)]
 pub struct RuleLoad {
     counts: FilterCounts,
+    /// Equal for the rules of one group.
+    audience: u64,
+    /// Whether it allows or forbids topics, instead of binding client ids.
+    pub is_about_topics: bool,
     /// Whether `starts` are those of client ids instead of users.
     is_by_id: bool,
     /// The beginnings of the names, each followed by NUL. An import has many rules in memory.
@@ -32,27 +43,32 @@ pub struct RuleLoad {
 }
 
 impl RuleLoad {
-    pub(super) fn of(checked: &CheckedRule) -> Option<Self> {
-        let CheckedRule::Topics(rule) = checked else {
-            return None;
-        };
-        let (mut starts, ids) = match checked.exact_ids() {
-            Some(ids) => (Vec::new(), ids),
-            None => checked.starts(),
-        };
+    pub(super) fn of(checked: &CheckedRule, audience: &str) -> Self {
+        let (mut starts, ids) = checked.narrowest_starts();
         let is_by_id = starts.is_empty();
         starts.extend(ids);
         starts.sort_unstable();
         starts.dedup_by(|longer, shorter| longer.starts_with(&**shorter));
-        let placeholders = rule.templates().map(FilterTemplate::copy_cost).sum();
-        Some(RuleLoad {
-            counts: [rule.templates().count(), placeholders],
+        let templates = match checked {
+            CheckedRule::Topics(rule) => Vec::from_iter(rule.templates()),
+            CheckedRule::ClientIds(_) => Vec::new(),
+        };
+        let placeholders = templates.iter().copied().map(FilterTemplate::copy_cost);
+        let patterns = checked.patterns().into_iter().flatten().flatten().count();
+        RuleLoad {
+            counts: [
+                templates.len(),
+                placeholders.sum(),
+                1 + patterns / PATTERNS_PER_RULE,
+            ],
+            audience: AUDIENCES.hash_one(audience),
+            is_about_topics: matches!(checked, CheckedRule::Topics(_)),
             is_by_id,
             starts: starts
                 .iter()
                 .flat_map(|start| [start.as_str(), "\0"])
                 .collect(),
-        })
+        }
     }
 }
 
@@ -60,7 +76,7 @@ impl RuleLoad {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the access rules could give one client {count} {kind}, and the limit is {limit}: use \
-     wildcards, or name the users or clients of each rule"
+     wildcards in topics, and begin the patterns of users and clients with different texts"
 )]
 pub struct ClientLimitError {
     kind: &'static str,
@@ -87,25 +103,23 @@ pub fn check_client_limits<'a>(
 
 /// The most that one client could get by its user and by its client id together.
 fn most<'a>(rules: impl Iterator<Item = &'a RuleLoad>) -> FilterCounts {
-    let mut by_start: [BTreeMap<&str, FilterCounts>; 2] = Default::default();
+    let mut by_start: [Vec<(&str, &RuleLoad)>; 2] = Default::default();
     for rule in rules {
-        for start in rule.starts.split_terminator('\0') {
-            let counts = by_start[usize::from(rule.is_by_id)]
-                .entry(start)
-                .or_default();
-            *counts = sum(*counts, rule.counts);
-        }
+        let starts = rule.starts.split_terminator('\0');
+        by_start[usize::from(rule.is_by_id)].extend(starts.map(|start| (start, rule)));
     }
-    let [by_user, by_id] = by_start.map(|starts| {
+    let [by_user, by_id] = by_start.map(|mut starts| {
+        starts.sort_unstable_by_key(|(start, rule)| (*start, rule.audience));
         // The beginnings of the present one, each with all that its names get.
-        let (mut path, mut most) = (Vec::<(&str, FilterCounts)>::new(), [0, 0]);
-        for (start, counts) in starts {
+        let (mut path, mut most) = (Vec::<(&str, FilterCounts)>::new(), [0; 3]);
+        for rules in starts.chunk_by(|(one, _), (other, _)| one == other) {
+            let (start, counts) = (rules[0].0, counts_of(rules));
             while path
                 .pop_if(|(shorter, _)| !start.starts_with(*shorter))
                 .is_some()
             {}
             let all = path.last().map_or(counts, |(_, above)| sum(*above, counts));
-            most = [all[0].max(most[0]), all[1].max(most[1])];
+            most = std::array::from_fn(|at| all[at].max(most[at]));
             path.push((start, all));
         }
         most
@@ -113,10 +127,21 @@ fn most<'a>(rules: impl Iterator<Item = &'a RuleLoad>) -> FilterCounts {
     sum(by_user, by_id)
 }
 
+/// The sum of rules that are sorted by audience. A client is compared with each audience once.
+fn counts_of(rules: &[(&str, &RuleLoad)]) -> FilterCounts {
+    let groups = rules.chunk_by(|(_, one), (_, other)| one.audience == other.audience);
+    let groups = groups.map(|group| {
+        let [filters, placeholders, _] =
+            group.iter().map(|(_, rule)| rule.counts).fold([0; 3], sum);
+        [filters, placeholders, group[0].1.counts[2]]
+    });
+    groups.fold([0; 3], sum)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClusterRule, RuleText};
+    use crate::{ClusterRule, RuleEffect, RuleText};
 
     fn load(user: &str, placeholders: usize) -> RuleLoad {
         let text = RuleText {
@@ -124,7 +149,7 @@ mod tests {
             publish: vec!["a/%c".to_owned(); placeholders],
             ..RuleText::default()
         };
-        ClusterRule::new(&text).unwrap().load().unwrap()
+        ClusterRule::new(&text).unwrap().load()
     }
 
     #[test]
@@ -136,7 +161,7 @@ mod tests {
                 publish: vec!["a/%c".to_owned(); 400],
                 ..RuleText::default()
             };
-            ClusterRule::new(&text).unwrap().load().unwrap()
+            ClusterRule::new(&text).unwrap().load()
         });
         assert!(check_client_limits([].iter(), rules.iter()).is_ok());
     }
@@ -155,5 +180,40 @@ mod tests {
         assert!(check(0, 3).is_ok());
         assert_eq!(check(3, 4).unwrap_err().count, 501);
         assert!(check(4, 4).is_ok());
+    }
+
+    #[test]
+    fn a_client_is_compared_with_a_limited_number_of_different_lists() {
+        let count = |rules: Vec<RuleLoad>| {
+            let checked = check_client_limits([].iter(), rules.iter());
+            checked.err().map(|error| error.count)
+        };
+        let of = |pattern: fn(usize) -> String| (0..300).map(|at| load(&pattern(at), 0)).collect();
+        assert_eq!(count(of(|_| "*-north".to_owned())), None);
+        assert_eq!(count(of(|at| format!("depot-{at}-*"))), None);
+        assert_eq!(count(of(|at| format!("*-depot-{at}"))), Some(300));
+        // The last two are those of an import from AWS IoT, with a rule for each certificate.
+        for (user, id, refused) in [
+            ("fleet", "van-N", None),
+            ("fleet", "*-N", Some(300)),
+            ("van-N", "truck-*", None),
+            ("van-N", "shared", None),
+        ] {
+            let binding = |at: usize| {
+                let named = |name: &str| Some(vec![name.replace('N', &at.to_string())]);
+                let text = RuleText {
+                    effect: RuleEffect::Bind,
+                    users: named(user),
+                    clients: named(id),
+                    ..RuleText::default()
+                };
+                ClusterRule::new(&text).unwrap().load()
+            };
+            assert_eq!(
+                count((0..300).map(binding).collect()),
+                refused,
+                "{user} {id}"
+            );
+        }
     }
 }

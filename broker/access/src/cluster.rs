@@ -1,7 +1,8 @@
 //! The access rules of the cluster. They have ids, and change one by one.
 //!
 //! `meta group ─► **cluster rules** ─► rights`. A fleet may have rules for each of its devices. So
-//! they have an index by user and by client id, and a client costs only the rules that may name it.
+//! they have an index by user and by client id, and a client costs only the
+//! [groups of rules](super::rule_group) that may name it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,92 +11,30 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use super::client_ids;
-use super::client_limits::RuleLoad;
-use super::file::{AccessRule, CheckedRule, RuleEffect, RuleText};
-use super::index::NameIndex;
+use super::cluster_rule::ClusterRule;
+use super::file::AccessRule;
+use super::index::{NameIndex, id_with_user};
+use super::rule_group::RuleGroup;
 use super::tenants::NamedClient;
 
-/// Client ids with `%u` in a rule that binds them. Each needs a pattern for each user of the rule.
-const IDS_WITH_USER_MAX: usize = 8;
 /// Rules that are read or changed while clients wait for the lock.
 const LOCKED_RULES_MAX: usize = 1000;
 
-/// A valid rule.
-#[derive(Debug)]
-pub struct ClusterRule {
-    /// Smaller than the [`RuleText`], which only lists need.
-    json: Box<str>,
-    checked: CheckedRule,
-}
+/// The tenants whose clients a change concerns. `None` stands for all clients.
+pub type ChangedTenants = BTreeSet<Option<Arc<str>>>;
 
-impl ClusterRule {
-    /// Checks a rule.
-    ///
-    /// # Errors
-    /// The key, and what is wrong with it.
-    pub fn new(text: &RuleText) -> Result<Self, String> {
-        let ids = text.clients.iter().flatten();
-        let with_user = ids.filter(|id| id.contains("%u") || id.contains("${username}"));
-        if text.effect == RuleEffect::Bind && with_user.count() > IDS_WITH_USER_MAX {
-            return Err(format!(
-                "clients: more than {IDS_WITH_USER_MAX} client ids have %u: split the rule"
-            ));
-        }
-        let json = serde_json::to_string(text).map_err(|error| error.to_string())?;
-        Ok(ClusterRule {
-            json: json.into(),
-            checked: CheckedRule::new(0, text)?,
-        })
-    }
-
-    /// Reads the text that [`ClusterRule::json`] returned.
-    ///
-    /// # Errors
-    /// Says what is wrong.
-    pub fn parse(json: &[u8]) -> Result<Self, String> {
-        Self::new(&serde_json::from_slice(json).map_err(|error| error.to_string())?)
-    }
-
-    /// Stands in for a rule that cannot be read, which may have been any prohibition.
-    ///
-    /// # Panics
-    /// Never: the filters are valid.
-    #[must_use]
-    pub fn forbidding_all() -> Self {
-        let all = vec!["#".to_owned(), "$SYS/#".to_owned()];
-        let text = RuleText {
-            effect: RuleEffect::Deny,
-            publish: all.clone(),
-            subscribe: all,
-            ..RuleText::default()
-        };
-        Self::new(&text).expect("the filters are valid")
-    }
-
-    /// The [`RuleText`] as JSON. Equal rules have equal texts.
-    #[must_use]
-    pub fn json(&self) -> &str {
-        &self.json
-    }
-
-    /// The tenant to whose clients it applies; `None` for a rule of the provider.
-    #[must_use]
-    pub fn tenant(&self) -> Option<&str> {
-        self.checked.tenant()
-    }
-
-    /// Its share in the limits of a client; `None` if it binds client ids.
-    #[must_use]
-    pub fn load(&self) -> Option<RuleLoad> {
-        RuleLoad::of(&self.checked)
-    }
+/// Groups of rules, each under its audience.
+#[derive(Debug, Clone, Default)]
+struct GroupIndex {
+    by_user: NameIndex<RuleGroup>,
+    by_client: NameIndex<RuleGroup>,
 }
 
 /// The rules of the provider, or of one tenant.
 #[derive(Debug, Clone, Default)]
 struct RuleIndex {
-    by_user: NameIndex<ClusterRule>,
-    by_client: NameIndex<ClusterRule>,
+    topics: GroupIndex,
+    bindings: GroupIndex,
 }
 
 /// The rules with their indexes.
@@ -112,66 +51,91 @@ pub(super) struct IndexedRules {
 }
 
 impl IndexedRules {
-    fn index_of(&mut self, rule: &ClusterRule) -> &mut RuleIndex {
-        match rule.tenant() {
-            Some(tenant) => self.of_tenants.entry(tenant.into()).or_default(),
-            None => &mut self.of_provider,
-        }
-    }
-
     /// Whether topics that no rule allows are forbidden to the clients of `tenant`, or else to
     /// those of the provider.
     pub(super) fn is_enforced_for(&self, tenant: Option<&str>) -> bool {
         self.is_enforced || tenant.is_some_and(|tenant| self.enforced_tenants.contains(tenant))
     }
 
-    fn set(&mut self, id: Arc<str>, rule: Option<ClusterRule>) {
-        if let Some(former) = self.by_id.remove(&id) {
-            let (users, clients) = former.checked.starts();
-            let index = self.index_of(&former);
-            for start in users {
-                index.by_user.remove(&start, &id);
-            }
-            for start in clients {
-                index.by_client.remove(&start, &id);
-            }
-        }
-        let Some(rule) = rule.map(Arc::new) else {
-            return;
+    /// The group with the audience of `rule`.
+    fn group_of(&self, rule: &ClusterRule) -> Option<&Arc<RuleGroup>> {
+        let index = match rule.tenant() {
+            Some(tenant) => self.of_tenants.get(tenant)?,
+            None => &self.of_provider,
+        };
+        let index = match rule.about_topics() {
+            Some(_) => &index.topics,
+            None => &index.bindings,
         };
         let (users, clients) = rule.checked.starts();
-        let index = self.index_of(&rule);
-        for start in users {
-            index.by_user.insert(&start, &id, &rule);
+        match users.first() {
+            Some(start) => index.by_user.get(start, &rule.audience),
+            None => index.by_client.get(clients.first()?, &rule.audience),
         }
-        for start in clients {
-            index.by_client.insert(&start, &id, &rule);
-        }
-        self.by_id.insert(id, rule);
     }
 
-    /// The rules that may concern `client`, by id.
-    fn candidates(&self, client: NamedClient<'_>) -> BTreeMap<&str, &ClusterRule> {
-        let mut found = BTreeMap::new();
-        let of_tenant = client.tenant.and_then(|name| self.of_tenants.get(name));
-        let short = client.tenant.map(|_| client.short);
-        for index in std::iter::once(&self.of_provider).chain(of_tenant) {
-            for names in std::iter::once(client.whole).chain(short) {
-                let user = names.user.unwrap_or_default();
-                index.by_user.find(user, &mut found);
-                index.by_client.find(names.id, &mut found);
+    /// Replaces or deletes the group with the audience of `rule`.
+    fn set_group(&mut self, rule: &ClusterRule, group: Option<&Arc<RuleGroup>>) {
+        let index = match rule.tenant() {
+            Some(tenant) => self.of_tenants.entry(tenant.into()).or_default(),
+            None => &mut self.of_provider,
+        };
+        let index = match rule.about_topics() {
+            Some(_) => &mut index.topics,
+            None => &mut index.bindings,
+        };
+        let (users, clients) = rule.checked.starts();
+        for (names, starts) in [(&mut index.by_user, users), (&mut index.by_client, clients)] {
+            for start in starts {
+                match group {
+                    Some(group) => names.insert(&start, &rule.audience, group),
+                    None => names.remove(&start, &rule.audience),
+                }
             }
         }
-        found
     }
 
-    /// The rules about topics that may concern `client`, with their ids.
-    pub(super) fn of(&self, client: NamedClient<'_>) -> Vec<(&str, &AccessRule)> {
-        let candidates = self.candidates(client).into_iter();
-        let of_topics = candidates.filter_map(|(id, rule)| match &rule.checked {
-            CheckedRule::Topics(rule) => Some((id, rule)),
-            CheckedRule::ClientIds(_) => None,
+    /// The groups of one `kind` that may concern `client`: those for its user, and those for its
+    /// client id. A group may come repeatedly.
+    fn candidates<'a>(
+        &'a self,
+        client: NamedClient<'a>,
+        kind: fn(&RuleIndex) -> &GroupIndex,
+    ) -> (
+        impl Iterator<Item = &'a RuleGroup>,
+        impl Iterator<Item = &'a RuleGroup>,
+    ) {
+        let of_tenant = client.tenant.and_then(|name| self.of_tenants.get(name));
+        let indexes = std::iter::once(&self.of_provider)
+            .chain(of_tenant)
+            .map(kind);
+        let names = std::iter::once(client.whole).chain(client.tenant.map(|_| client.short));
+        let users = names.map(|names| names.user.unwrap_or_default());
+        let pairs = indexes.flat_map(move |index| users.clone().map(move |user| (index, user)));
+        let of_user = (pairs.clone()).flat_map(|(index, user)| index.by_user.find(user));
+        let of_id = pairs.flat_map(move |(index, user)| {
+            (client.ids()).flat_map(move |id| index.by_client.find(id_with_user(id, user)))
         });
+        (of_user, of_id)
+    }
+
+    /// The groups of rules about topics that concern `client`, each once.
+    pub(super) fn groups_of<'a>(&'a self, client: NamedClient<'a>) -> Vec<&'a RuleGroup> {
+        let (of_user, of_id) = self.candidates(client, |index| &index.topics);
+        let mut groups = Vec::from_iter(of_user.chain(of_id));
+        groups.sort_unstable_by_key(|group| &group.first().audience);
+        groups.dedup_by(|one, other| std::ptr::eq(*one, *other));
+        groups.retain(|group| group.concerns(client));
+        groups
+    }
+
+    /// The rules about topics that concern `client`, by id.
+    pub(super) fn of<'a>(&'a self, client: NamedClient<'a>) -> BTreeMap<&'a str, &'a AccessRule> {
+        let rules = self
+            .groups_of(client)
+            .into_iter()
+            .flat_map(RuleGroup::rules);
+        let of_topics = rules.filter_map(|(id, rule)| Some((&**id, rule.about_topics()?)));
         of_topics.collect()
     }
 
@@ -181,12 +145,9 @@ impl IndexedRules {
         file: &[client_ids::Binding],
         client: NamedClient<'_>,
     ) -> bool {
-        let candidates = self.candidates(client).into_values();
-        let bindings = candidates.filter_map(|rule| match &rule.checked {
-            CheckedRule::ClientIds(binding) => Some(binding),
-            CheckedRule::Topics(_) => None,
-        });
-        client_ids::may_connect(file.iter().chain(bindings), client)
+        let (of_user, of_id) = self.candidates(client, |index| &index.bindings);
+        let of_user = file.iter().chain(of_user.filter_map(RuleGroup::binding));
+        client_ids::may_connect(of_user, of_id.filter_map(RuleGroup::binding), client)
     }
 }
 
@@ -201,12 +162,79 @@ pub struct RuleChanges {
     pub enforced_tenants: Vec<Arc<str>>,
 }
 
-impl RuleChanges {
-    fn make(self, rules: &mut IndexedRules) {
+/// A group that a change replaces.
+struct ChangedGroup {
+    /// A rule with its audience.
+    rule: Arc<ClusterRule>,
+    /// Kept, so that it is not freed while clients wait for the lock.
+    _before: Option<Arc<RuleGroup>>,
+    after: Option<Arc<RuleGroup>>,
+}
+
+/// Changes with their new groups, which may take long to merge.
+struct PreparedChanges {
+    /// Sorted by id, each id once.
+    rules: Vec<(Arc<str>, Option<Arc<ClusterRule>>)>,
+    groups: Vec<ChangedGroup>,
+    enforces: bool,
+    enforced_tenants: Vec<Arc<str>>,
+}
+
+impl PreparedChanges {
+    fn new(changes: RuleChanges, known: &IndexedRules) -> Self {
+        // The last change of an id counts.
+        let newest_first = changes.rules.into_iter().rev();
+        let mut rules = Vec::from_iter(newest_first.map(|(id, rule)| (id, rule.map(Arc::new))));
+        rules.sort_by(|(one, _), (other, _)| one.cmp(other));
+        rules.dedup_by(|(later, _), (first, _)| later == first);
+        // The former rules have no id here.
+        let mut touched = Vec::new();
+        for (id, rule) in &rules {
+            touched.extend(known.by_id.get(id).map(|former| (None, former)));
+            touched.extend(rule.as_ref().map(|rule| (Some(id), rule)));
+        }
+        touched.sort_by_key(|(_, rule)| &rule.audience);
+        let stays = |id: &Arc<str>| rules.binary_search_by(|(one, _)| one.cmp(id)).is_err();
+        let alike = touched.chunk_by(|(_, one), (_, other)| one.audience == other.audience);
+        let groups = alike.map(|alike| {
+            let before = known.group_of(alike[0].1);
+            let members = before.into_iter().flat_map(|group| group.rules());
+            let kept = members.filter(|(id, _)| stays(id)).cloned();
+            let new =
+                (alike.iter()).filter_map(|(id, rule)| Some(((*id)?.clone(), (*rule).clone())));
+            ChangedGroup {
+                rule: Arc::clone(alike[0].1),
+                _before: before.cloned(),
+                after: RuleGroup::new(kept.chain(new).collect()).map(Arc::new),
+            }
+        });
+        PreparedChanges {
+            groups: groups.collect(),
+            rules,
+            enforces: changes.enforces,
+            enforced_tenants: changes.enforced_tenants,
+        }
+    }
+
+    fn tenants(&self) -> ChangedTenants {
+        let mut tenants = ChangedTenants::new();
+        tenants.extend((self.groups.iter()).map(|group| group.rule.tenant().map(Arc::from)));
+        tenants.extend(self.enforced_tenants.iter().cloned().map(Some));
+        tenants.extend(self.enforces.then_some(None));
+        tenants
+    }
+
+    fn make(&self, rules: &mut IndexedRules) {
         rules.is_enforced |= self.enforces;
-        rules.enforced_tenants.extend(self.enforced_tenants);
-        for (id, rule) in self.rules {
-            rules.set(id, rule);
+        (rules.enforced_tenants).extend(self.enforced_tenants.iter().cloned());
+        for (id, rule) in &self.rules {
+            match rule {
+                Some(rule) => rules.by_id.insert(Arc::clone(id), Arc::clone(rule)),
+                None => rules.by_id.remove(id),
+            };
+        }
+        for group in &self.groups {
+            rules.set_group(&group.rule, group.after.as_ref());
         }
     }
 }
@@ -217,24 +245,26 @@ pub struct ClusterRules(pub(super) RwLock<IndexedRules>);
 
 impl ClusterRules {
     /// Makes all changes at once. Only one thread may change the rules.
-    pub fn change(&self, changes: RuleChanges) {
+    pub fn change(&self, changes: RuleChanges) -> ChangedTenants {
+        let changes = PreparedChanges::new(changes, &self.0.read());
+        let tenants = changes.tenants();
         if changes.rules.len() > LOCKED_RULES_MAX {
             let copy = self.0.read().clone();
             self.swap(copy, changes);
-        } else if !changes.rules.is_empty()
-            || changes.enforces
-            || !changes.enforced_tenants.is_empty()
-        {
+        } else if !tenants.is_empty() {
             changes.make(&mut self.0.write());
         }
+        tenants
     }
 
     /// Replaces all rules.
     pub fn replace(&self, all: RuleChanges) {
-        self.swap(IndexedRules::default(), all);
+        let none = IndexedRules::default();
+        let all = PreparedChanges::new(all, &none);
+        self.swap(none, all);
     }
 
-    fn swap(&self, mut rules: IndexedRules, changes: RuleChanges) {
+    fn swap(&self, mut rules: IndexedRules, changes: PreparedChanges) {
         changes.make(&mut rules);
         // Freed after the lock is released.
         let _former = std::mem::replace(&mut *self.0.write(), rules);
@@ -293,78 +323,4 @@ impl ClusterRules {
 }
 
 #[cfg(test)]
-mod tests {
-    use meridian_mqtt::topic::TopicName;
-
-    use super::*;
-    use crate::{Access, AccessRules, RuleClient, read_rules};
-
-    const RULES: &str = r##"
-        rule = [
-            { users = ["truck-1", "truck-10"], publish = ["a"] },
-            { users = ["truck-*"], publish = ["b"] },
-            { users = ["*-1"], publish = ["c"] },
-            { clients = ["%u-phone", "bus-7"], publish = ["d"] },
-            { users = ["*"], clients = ["bus-*"], publish = ["e"] },
-            { publish = ["f"] },
-            { effect = "deny", users = ["truck-10"], publish = ["b"] },
-            { effect = "bind", users = ["ann"], clients = ["%u-*"] },
-            { effect = "bind", users = ["truck-1*"], clients = ["bus-7"] },
-        ]"##;
-
-    fn client<'a>(id: &'a str, user: Option<&'a str>) -> RuleClient<'a> {
-        RuleClient {
-            id,
-            user,
-            region: None,
-            own: None,
-        }
-    }
-
-    fn in_cluster() -> Access {
-        let access = Access::new(None, false);
-        let texts = read_rules(RULES).unwrap();
-        let rules = texts.iter().enumerate();
-        let rules = rules.map(|(at, text)| (at.to_string().into(), ClusterRule::new(text).ok()));
-        access.cluster().change(RuleChanges {
-            rules: rules.collect(),
-            enforces: true,
-            ..RuleChanges::default()
-        });
-        access
-    }
-
-    #[test]
-    fn the_index_gives_the_same_answers_as_a_file_with_the_same_rules() {
-        let file = Access::new(Some(Arc::new(AccessRules::parse(RULES).unwrap())), false);
-        let cluster = in_cluster();
-        let users = ["truck-1", "truck-10", "truck-100", "ann", "äö-1", "t"].map(Some);
-        for user in users.into_iter().chain([None]) {
-            for id in ["ann-phone", "bus-7", "bus-70", "truck-1-phone", "ä"] {
-                let client = client(id, user);
-                let answers = |access: &Access| {
-                    let (rights, _) = access.rights(client);
-                    let topics = ["a", "b", "c", "d", "e", "f", "g"].map(TopicName::from_static);
-                    let allowed = topics.map(|topic| rights.may_publish(&topic));
-                    (access.may_connect(client), allowed)
-                };
-                assert_eq!(answers(&cluster), answers(&file), "{client:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn nothing_is_allowed_when_the_last_rule_is_removed() {
-        let access = in_cluster();
-        let all = access.cluster().find("", usize::MAX, |_, _| true);
-        access.cluster().change(RuleChanges {
-            rules: all.into_iter().map(|(id, _)| (id, None)).collect(),
-            ..RuleChanges::default()
-        });
-        let client = client("bus-7", Some("truck-1"));
-        let named = NamedClient::new(client, None);
-        assert!(access.cluster().0.read().candidates(named).is_empty());
-        let (rights, _) = access.rights(client);
-        assert!(!rights.may_publish(&TopicName::from_static("f")));
-    }
-}
+mod tests;

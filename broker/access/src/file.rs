@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::RuleClient;
 use super::client_ids::Binding;
-use super::index::starts;
+use super::index::{id_with_user, starts};
 use super::names::{NamePattern, client_patterns, user_patterns};
 use super::placeholder::{PlaceholderSegment, parts};
 use super::rights::{GEO, GrantedLists};
@@ -184,27 +184,45 @@ impl CheckedRule {
         }
     }
 
-    /// The client ids of a rule about topics, if it names each of them in full.
-    pub(super) fn exact_ids(&self) -> Option<Vec<String>> {
-        let CheckedRule::Topics(rule) = self else {
-            return None;
-        };
-        let exact = |id: &NamePattern| (!id.is_wild() && !id.has_user()).then(|| id.start());
-        rule.clients.as_ref()?.iter().map(exact).collect()
+    /// The patterns of its users, and those of its client ids.
+    pub(super) fn patterns(&self) -> [Option<&[NamePattern]>; 2] {
+        match self {
+            CheckedRule::Topics(rule) => [rule.users.as_deref(), rule.clients.as_deref()],
+            CheckedRule::ClientIds(binding) => binding.patterns(),
+        }
     }
 
-    /// Beginnings of user names, and of client ids. The rule concerns no client whose user and
-    /// client id both begin otherwise.
-    pub(super) fn starts(&self) -> (Vec<String>, Vec<String>) {
-        let rule = match self {
-            CheckedRule::ClientIds(binding) => return binding.starts(),
-            CheckedRule::Topics(rule) => rule,
-        };
+    /// Beginnings of user names, or else of client ids with their users. The rule allows nothing
+    /// to a client whose names begin otherwise.
+    pub(super) fn narrowest_starts(&self) -> (Vec<String>, Vec<String>) {
+        let [users, ids] = self.patterns();
+        let is_exact = |id: &NamePattern| !id.is_wild() && !id.has_user();
+        let are_exact = ids.is_some_and(|ids| ids.iter().all(is_exact));
+        let (mut users, ids) = (starts(users), starts(ids));
+        // One user may have many client ids, and many users the same one.
+        if are_exact {
+            if users.len() > 1 && ids.len() > 1 {
+                users = starts(None);
+            }
+            let of_id = |id| users.iter().map(move |user| id_with_user(id, user));
+            return (
+                Vec::new(),
+                ids.iter().map(String::as_str).flat_map(of_id).collect(),
+            );
+        }
         // Both must match, so one of them is enough.
-        let users = starts(rule.users.as_deref());
         match users.iter().any(String::is_empty) {
-            true => (Vec::new(), starts(rule.clients.as_deref())),
+            true => (Vec::new(), ids),
             false => (users, Vec::new()),
+        }
+    }
+
+    /// The beginnings of user names and of client ids under which an index has the rule. A binding
+    /// also concerns the clients that have only one of its names.
+    pub(super) fn starts(&self) -> (Vec<String>, Vec<String>) {
+        match self {
+            CheckedRule::ClientIds(binding) => binding.starts(),
+            CheckedRule::Topics(_) => self.narrowest_starts(),
         }
     }
 }

@@ -39,6 +39,12 @@ pub(super) fn starts(patterns: Option<&[NamePattern]>) -> Vec<String> {
     }
 }
 
+/// The name under which a whole client id is found together with a user, or with the beginning of
+/// one. It begins with the client id, so a search for it also finds the beginnings of client ids.
+pub(super) fn id_with_user(id: &str, user: &str) -> String {
+    [id, "\u{1}", user].concat()
+}
+
 impl<T> NameIndex<T> {
     pub(super) fn insert(&mut self, start: &str, id: &Arc<str>, value: &Arc<T>) {
         let values = self.by_start.entry(start.into()).or_default();
@@ -63,11 +69,15 @@ impl<T> NameIndex<T> {
         }
     }
 
-    /// Adds the values to `found` whose patterns begin as `name` does.
-    pub(super) fn find<'a>(&'a self, name: &str, found: &mut BTreeMap<&'a str, &'a T>) {
-        let lengths = self.lengths.range(..=name.len());
-        let starts = lengths.filter_map(|(length, _)| name.get(..*length));
-        let values = starts.filter_map(|start| self.by_start.get(start));
-        found.extend(values.flatten().map(|(id, value)| (&**id, &**value)));
+    pub(super) fn get(&self, start: &str, id: &str) -> Option<&Arc<T>> {
+        self.by_start.get(start)?.get(id)
+    }
+
+    /// The values whose patterns begin as `name` does.
+    pub(super) fn find(&self, name: impl AsRef<str>) -> impl Iterator<Item = &T> {
+        let lengths = self.lengths.range(..=name.as_ref().len());
+        let values =
+            lengths.filter_map(move |(length, _)| self.by_start.get(name.as_ref().get(..*length)?));
+        values.flatten().map(|(_, value)| &**value)
     }
 }

@@ -12,6 +12,7 @@
 mod client_ids;
 mod client_limits;
 mod cluster;
+mod cluster_rule;
 mod explain;
 mod file;
 mod filter_set;
@@ -20,6 +21,7 @@ mod names;
 mod placeholder;
 mod responses;
 mod rights;
+mod rule_group;
 mod sharing;
 mod tenants;
 
@@ -28,7 +30,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 pub use client_limits::{ClientLimitError, RuleLoad, check_client_limits};
-pub use cluster::{ClusterRule, ClusterRules, RuleChanges};
+pub use cluster::{ChangedTenants, ClusterRules, RuleChanges};
+pub use cluster_rule::ClusterRule;
 pub use explain::RequestedTopic;
 pub use file::{AccessRules, AclError, OwnRules, RuleEffect, RuleText, read_rules};
 use meridian_mqtt::topic::TopicName;
@@ -179,9 +182,9 @@ impl Access {
             return (rights, generation);
         }
         let of_file = rules.iter().flat_map(|rules| rules.about_topics());
-        let of_cluster = cluster.of(client).into_iter().map(|(_, rule)| rule);
+        let of_cluster = cluster.groups_of(client);
         let own = own.map(AccessRules::about_topics).unwrap_or_default();
-        let granted = self.shared.grant(client, of_file.chain(of_cluster), own);
+        let granted = self.shared.grant(client, of_file, &of_cluster, own);
         (Arc::new(Rights::granted(granted, tenant)), generation)
     }
 

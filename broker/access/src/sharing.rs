@@ -11,11 +11,13 @@ use parking_lot::Mutex;
 
 use super::file::AccessRule;
 use super::rights::{GrantedFilter, GrantedLists};
+use super::rule_group::RuleGroup;
 use super::tenants::NamedClient;
 
 /// A client keeps a copy of so few filters.
 const COPIED_MAX: usize = 8;
-/// Groups of one client that are kept apart. Each publication searches all of them.
+/// Groups of one client that are kept apart, beside the large ones of the cluster, which are merged
+/// already. Each publication searches all of them.
 const GROUPS_MAX: usize = 8;
 
 /// The filters that clients use, by the serial numbers of their rules.
@@ -23,19 +25,27 @@ const GROUPS_MAX: usize = 8;
 pub(super) struct SharedFilters(Mutex<HashMap<Box<[u64]>, Weak<GrantedFilter>>>);
 
 impl SharedFilters {
-    /// The filters that `client` gets from the `common` rules and from its `own` ones.
+    /// The filters that `client` gets from the rules of the file, from the groups of the cluster
+    /// that concern it, and from its `own` rules.
     pub(super) fn grant<'a>(
         &self,
         client: NamedClient<'_>,
-        common: impl Iterator<Item = &'a AccessRule>,
+        of_file: impl Iterator<Item = &'a AccessRule>,
+        of_cluster: &[&'a RuleGroup],
         own: &[AccessRule],
     ) -> Box<[Arc<GrantedFilter>]> {
         let mut copied = GrantedLists::default();
         for rule in own.iter().filter(|rule| rule.audience(client).is_some()) {
             rule.grant(client, |_| true, &mut copied);
         }
+        let merged = of_cluster.iter().filter_map(|group| group.merged());
+        let with_placeholders = merged.clone().flat_map(|group| &group.with_placeholders);
+        for rule in with_placeholders.filter_map(|rule| rule.about_topics()) {
+            rule.grant(client, |filter| !filter.is_fixed(), &mut copied);
+        }
+        let unmerged = of_cluster.iter().filter(|group| group.merged().is_none());
         let mut groups: BTreeMap<_, Vec<&AccessRule>> = BTreeMap::new();
-        for rule in common {
+        for rule in of_file.chain(unmerged.flat_map(|group| group.about_topics())) {
             if let Some(audience) = rule.audience(client) {
                 rule.grant(client, |filter| !filter.is_fixed(), &mut copied);
                 groups.entry(audience).or_default().push(rule);
@@ -52,6 +62,7 @@ impl SharedFilters {
         let shared = groups.iter().map(|rules| self.of(client, rules));
         std::iter::once(Arc::new(copied.sorted()))
             .chain(shared)
+            .chain(merged.map(|group| Arc::clone(&group.fixed)))
             .collect()
     }
 

@@ -14,7 +14,7 @@ fn rights(rules: &str, id: &str, user: Option<&str>) -> Rights {
         AccessRules::parse(rules).unwrap(),
         NamedClient::new(client, None),
     );
-    let granted = SharedFilters::default().grant(client, rules.about_topics().iter(), &[]);
+    let granted = SharedFilters::default().grant(client, rules.about_topics().iter(), &[], &[]);
     Rights::granted(granted, None)
 }
 fn publishes(rights: &Rights, topic: &str) -> bool {

@@ -6,10 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_access::{Access, ClusterRule, ClusterRules, RuleChanges};
+use meridian_access::{Access, ChangedTenants, ClusterRule, ClusterRules, RuleChanges};
 use meridian_auth::{AccountChanges, Authenticator, ClusterAccounts, TenantRecord};
 use meridian_base::runtime;
+use meridian_raft::in_place;
 use meridian_shard::{Reads, accounts, log};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 
@@ -23,6 +25,8 @@ pub struct CurrentAccounts {
     rules: Arc<ClusterRules>,
     /// Notified when connections may have lost or gained rights.
     changed: Arc<Notify>,
+    /// The tenants of these connections.
+    changed_tenants: Arc<Mutex<ChangedTenants>>,
 }
 
 /// Records that were read, before any lock is taken.
@@ -110,6 +114,7 @@ impl CurrentAccounts {
             users: Arc::clone(auth.cluster()),
             rules: Arc::clone(access.cluster()),
             changed: Arc::default(),
+            changed_tenants: Arc::default(),
         }
     }
 
@@ -119,15 +124,40 @@ impl CurrentAccounts {
         &self.users
     }
 
-    pub(crate) fn apply(&self, change: &log::ChangeAccounts) {
+    pub(crate) fn apply(&self, change: log::ChangeAccounts) {
         let mut records = ReadRecords::default();
-        for record in &change.changes {
+        // A large import is freed before the indexes grow.
+        for record in change.changes {
             records.add(&record.key, record.json.as_deref());
         }
-        let has_rules = !records.rules.rules.is_empty();
         // The rules come first, so that no new user connects without its prohibitions.
-        self.rules.change(records.rules);
-        if self.users.change(records.users) || has_rules {
+        let mut tenants = match records.rules.rules.is_empty() {
+            true => self.rules.change(records.rules),
+            // One rule may be merged with thousands of others.
+            false => in_place(|| self.rules.change(records.rules)),
+        };
+        tenants.extend(self.change_users(records.users));
+        self.note_change(tenants);
+    }
+
+    /// Returns the tenants whose connections must check their rights again.
+    fn change_users(&self, changes: AccountChanges) -> ChangedTenants {
+        let names = Vec::from_iter(changes.users.iter().map(|(name, _)| Arc::clone(name)));
+        let tenant_of = |user: &Arc<str>| Some(Arc::clone(&self.users.tenant_of_user(user)?.name));
+        let mut tenants = ChangedTenants::new();
+        tenants.extend(names.iter().map(tenant_of));
+        // A new tenant may take users and regions from the provider.
+        tenants.extend((!changes.tenants.is_empty()).then_some(None));
+        if !self.users.change(changes) {
+            return ChangedTenants::new();
+        }
+        tenants.extend(names.iter().map(tenant_of));
+        tenants
+    }
+
+    fn note_change(&self, tenants: ChangedTenants) {
+        if !tenants.is_empty() {
+            self.changed_tenants.lock().extend(tenants);
             self.changed.notify_one();
         }
     }
@@ -137,7 +167,7 @@ impl CurrentAccounts {
         accounts::scan(store, &mut |key, json| records.add(key, Some(json)));
         self.rules.replace(records.rules);
         self.users.replace(records.users);
-        self.changed.notify_one();
+        self.note_change([None].into());
     }
 
     /// Gives tenants their plain regions while `by_region` is true: at once, and after each change
@@ -148,7 +178,7 @@ impl CurrentAccounts {
     ) -> impl Future<Output = ()> {
         let set = move |by_region: bool| {
             if self.users.set_plain_regions(by_region) {
-                self.changed.notify_one();
+                self.note_change([None].into());
             }
         };
         set(*by_region.borrow_and_update());
@@ -159,12 +189,45 @@ impl CurrentAccounts {
         }
     }
 
-    /// Calls `recheck` whenever connections must check their rights again, for ever.
-    pub async fn follow(self, recheck: impl Fn()) {
+    /// Calls `recheck` with the tenants whose connections must check their rights again, for ever.
+    pub async fn follow(self, recheck: impl Fn(&ChangedTenants)) {
         loop {
             self.changed.notified().await;
-            recheck();
+            let tenants = std::mem::take(&mut *self.changed_tenants.lock());
+            recheck(&tenants);
             runtime::sleep(RECHECK_INTERVAL_MIN).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_concerns_only_the_connections_of_its_tenants() {
+        let accounts = CurrentAccounts::default();
+        let apply = |key: &str, json: Option<&'static str>| {
+            let (key, json) = (key.to_owned(), json.map(Into::into));
+            accounts.apply(log::ChangeAccounts {
+                changes: vec![log::AccountChange { key, json }],
+                ..Default::default()
+            });
+            let tenants = std::mem::take(&mut *accounts.changed_tenants.lock());
+            Vec::from_iter(
+                tenants
+                    .iter()
+                    .map(|name| name.as_deref().unwrap_or("all").to_owned()),
+            )
+        };
+        let user = Some(r#"{"hash":"x"}"#);
+        let tenant = r#"{"regions":[],"limits":{},"suspended":false,"removed":false}"#;
+        assert_eq!(apply("tenant/acme", Some(tenant)), ["all"]);
+        assert_eq!(apply("rule/a", Some(r#"{"tenant":"acme"}"#)), ["acme"]);
+        assert_eq!(apply("rule/a", Some("{}")), ["all", "acme"]);
+        assert_eq!(apply("user/ann@acme", user), [""; 0]);
+        assert_eq!(apply("user/ann@acme", None), ["acme"]);
+        assert_eq!(apply("user/bob", user), [""; 0]);
+        assert_eq!(apply("user/bob", None), ["all"]);
     }
 }

@@ -7,7 +7,7 @@ mod session_region;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_access::{Access, OwnRules, RequestedTopic, Rights, RuleClient};
+use meridian_access::{Access, ChangedTenants, OwnRules, RequestedTopic, Rights, RuleClient};
 use meridian_auth::{Authenticator, Tenant};
 use meridian_base::client_trace::ClientTraces;
 use meridian_base::clock::wall_ms;
@@ -23,6 +23,7 @@ use meridian_mqtt::session::SessionLimits;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::NodeId;
+use meridian_raft::in_place;
 use meridian_shard::Reply;
 
 use crate::areas::Areas;
@@ -259,6 +260,27 @@ impl Broker {
     pub fn rights_changed(&self) {
         self.access.changed();
         self.ask_again();
+    }
+
+    /// The same for the connections of some tenants. Waking all others would cost as much as a
+    /// position of each, and one tenant can change its rules several times a second.
+    pub fn rights_of_tenants_changed(&self, tenants: &ChangedTenants) {
+        if tenants.contains(&None) {
+            return self.rights_changed();
+        }
+        self.access.changed();
+        let is_changed = |user: &str| {
+            let tenant = self.auth.cluster().tenant_of_user(user);
+            tenants.contains(&tenant.map(|tenant| Arc::clone(&tenant.name)))
+        };
+        in_place(|| {
+            for session in self.registry.all() {
+                // A client without a proved user may have sent the name of a new one.
+                if session.owner.get().is_none_or(|user| is_changed(user)) {
+                    session.notify_rights_changed();
+                }
+            }
+        });
     }
 
     /// Certificates may have become invalid: all connections check theirs again.

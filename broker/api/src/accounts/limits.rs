@@ -83,7 +83,7 @@ pub(super) fn check(plan: &AccountPlan, access: &AccountAccess) -> Result<(), Ht
     check_clients(plan, node)
 }
 
-/// Refuses rules that would give one client too many filters.
+/// Refuses rules that would give one client too many filters, or its CONNECT too much work.
 fn check_clients(plan: &AccountPlan, node: &Node) -> Result<(), HttpProblem> {
     let added = || plan.rules.iter().filter_map(|(_, rule)| rule.as_deref());
     let known = node.broker.access.cluster();
@@ -94,13 +94,11 @@ fn check_clients(plan: &AccountPlan, node: &Node) -> Result<(), HttpProblem> {
     owners.extend(added().map(|rule| rule.tenant()));
     for owner in owners {
         let stored = known.find("", usize::MAX, |_, rule| rule.tenant() == owner);
-        let loads = stored
-            .iter()
-            .filter_map(|(id, rule)| Some((&**id, rule.load()?)));
+        let loads = stored.iter().map(|(id, rule)| (&**id, rule.load()));
         let loads = Vec::from_iter(loads);
         let kept = loads.iter().filter(|(id, _)| !changed.contains(id));
         let new = added().filter(|rule| rule.tenant() == owner);
-        let after = (kept.map(|(_, load)| load)).chain(new.filter_map(|rule| rule.load.as_ref()));
+        let after = (kept.map(|(_, load)| load)).chain(new.map(|rule| &rule.load));
         check_client_limits(loads.iter().map(|(_, load)| load), after)
             .map_err(|error| HttpProblem::conflict(error.to_string()))?;
     }

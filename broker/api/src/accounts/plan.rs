@@ -9,7 +9,7 @@ use meridian_auth::{ClusterAccounts, ClusterUser, Tenant, TenantRecord, TokenRec
 pub(crate) struct PlannedRule {
     json: Box<str>,
     tenant: Option<Box<str>>,
-    pub(super) load: Option<RuleLoad>,
+    pub(super) load: RuleLoad,
 }
 
 impl PlannedRule {
@@ -31,7 +31,7 @@ impl PlannedRule {
 
     /// Whether it allows or forbids topics, instead of binding client ids.
     pub(super) fn is_about_topics(&self) -> bool {
-        self.load.is_some()
+        self.load.is_about_topics
     }
 }
 

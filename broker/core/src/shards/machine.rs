@@ -236,9 +236,9 @@ impl MetaMachine {
     }
 
     /// The revision changes last: a reader that sees it also sees its records.
-    fn change_accounts(&self, change: &log::ChangeAccounts, store: &mut Store<'_>) -> MetaReply {
+    fn change_accounts(&self, change: log::ChangeAccounts, store: &mut Store<'_>) -> MetaReply {
         let mut revision = self.state.lock().accounts;
-        if !revision.apply(change, store) {
+        if !revision.apply(&change, store) {
             return MetaReply::Overtaken;
         }
         self.accounts.apply(change);
@@ -248,8 +248,9 @@ impl MetaMachine {
 
     /// Applies an entry. The state is not locked during the long work on fences and vehicles.
     fn apply_one(&self, mut entry: log::MetaEntry, store: &mut Store<'_>) -> MetaReply {
-        if let Some(change) = &entry.change_accounts {
-            return long_work(change.encoded_len(), || self.change_accounts(change, store));
+        if let Some(change) = entry.change_accounts.take() {
+            let bytes = change.encoded_len();
+            return long_work(bytes, || self.change_accounts(*change, store));
         }
         if let Some(changes) = &entry.change_vehicles {
             let mut vehicles = self.state.lock().vehicles().clone();

@@ -331,7 +331,8 @@ impl Node {
         self.spawn(async move {
             let admit = || broker.auth.cluster().set_current(true);
             cluster.meta.catch_up_after_start(admit).await;
-            accounts.follow(|| broker.rights_changed()).await;
+            let recheck = |tenants: &_| broker.rights_of_tenants_changed(tenants);
+            accounts.follow(recheck).await;
         });
     }
 
