@@ -96,16 +96,29 @@ def users(tenant: Tenant) -> Use:
     return lambda turn: tenant.call("POST", "accounts", files[turn % 2])
 
 
-def rules(tenant: Tenant) -> Use:
-    """500 connections under 20,000 access rules"""
+def add_rules(tenant: Tenant, count: int) -> None:
+    """Each rule is for all clients."""
     tenant.call("POST", "accounts?deny_others=true", {"rules": [
         {"publish": [tenant.topic(f"d{number}")], "subscribe": [f"cmd/{tenant.region}/d{number}/#"]}
-        for number in range(RULES)]})
+        for number in range(count)]})
+
+
+def rules(tenant: Tenant) -> Use:
+    """500 connections under 20,000 access rules"""
+    add_rules(tenant, RULES)
 
     def use(_: int) -> None:
-        for peer in [tenant.connect(f"d{number}") for number in range(500)]:
+        for peer in tenant.connect_many("d", 500):
             peer.close()
     return use
+
+
+def rule_changes(tenant: Tenant) -> Use:
+    """change one of 20,000 access rules of 500 connections"""
+    add_rules(tenant, RULES - 1)
+    peers = tenant.connect_many("d", 500)
+    return lambda turn: tenant.call("PUT", "access-rules/one",
+                                    {"publish": [tenant.topic(f"d{len(peers) + turn}")]})
 
 
 def alert_rules(tenant: Tenant) -> Use:
@@ -186,5 +199,5 @@ def erasure(tenant: Tenant) -> Use:
 
 FEATURES: dict[str, Callable[[Tenant], Use]] = {
     feature.__name__.replace("_", "-"): feature
-    for feature in (long_messages, overlap, fences, wrong_files, users, rules, alert_rules,
-                    vehicles, groups, lists, past, reports, jobs, retained, erasure)}
+    for feature in (long_messages, overlap, fences, wrong_files, users, rules, rule_changes,
+                    alert_rules, vehicles, groups, lists, past, reports, jobs, retained, erasure)}

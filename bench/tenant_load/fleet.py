@@ -5,6 +5,7 @@ count as a single slow answer. Each position is 55 m from the last one, so it go
 """
 
 import itertools
+import resource
 import select
 import time
 from multiprocessing.connection import Connection
@@ -14,13 +15,18 @@ import mqtt
 from .tenant import Tenant, acknowledged, encode, fix
 
 DEVICES = 200
+# These send nothing. Work that visits each connection of the node takes longer with them.
+PARKED = 10_000
 RATE = 400
 
 
 def drive(tenant: Tenant, control: Connection) -> None:
     """Sends positions until `control` has a message. Answers with the time at which each position
     was sent, and its wait for the PUBACK in seconds."""
-    peers = [tenant.connect(f"van-{number}") for number in range(DEVICES)]
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    _parked = tenant.connect_many("parked-", PARKED)
+    peers = tenant.connect_many("van-", DEVICES)
     by_socket = {peer.socket.fileno(): peer for peer in peers}
     readable = select.epoll()
     for peer in peers:

@@ -6,6 +6,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import brokers
@@ -14,6 +15,7 @@ import mqtt
 PUBACK = 0x40
 # Publications of one connection that may lack their answers.
 WINDOW = 32
+CONNECTING_MAX = 50
 TIMEOUT_S = 30
 
 
@@ -75,6 +77,11 @@ class Tenant:
         if peer.connack() != "CONNACK 0x00":
             raise RefusedError(f"the client {client} of {self.name}: {peer.connack()}")
         return peer
+
+    def connect_many(self, prefix: str, count: int) -> list[mqtt.Peer]:
+        """Connects many at a time, because each CONNECT waits for a batch tick."""
+        with ThreadPoolExecutor(CONNECTING_MAX) as callers:
+            return list(callers.map(self.connect, (f"{prefix}{at}" for at in range(count))))
 
     def publish(self, messages: Sequence[tuple[str, Any]], retain: bool = False) -> None:
         """Sends topics with their payloads on a new connection, and waits for all answers."""
