@@ -26,7 +26,7 @@ pub(super) struct RuleGroup {
     merged: Option<Box<MergedRules>>,
 }
 
-/// What a large group gives each of its clients.
+/// The filters that a large group gives each of its clients.
 #[derive(Debug)]
 pub(super) struct MergedRules {
     /// The filters without placeholders.
