@@ -88,6 +88,25 @@ def test_connections_share_their_rules_and_one_client_has_a_limit(provider: Api)
     assert refused.status == 409 and "the limit is 250" in refused.text
 
 
+@pytest.mark.parametrize("cause", ["rule", "password", "removal"])
+def test_a_change_of_a_tenant_disconnects_its_idle_client(provider: Api, cause: str) -> None:
+    acme, user = program(provider, f"acme:idle-{cause}"), f"idle-{cause}"
+    add_user(acme, user)
+    binding = {"effect": "bind", "users": [user], "clients": ["another-id"]}
+    change = {"rule": ("PUT", "access-rules/idle", binding),
+              "password": ("PUT", f"users/{user}", {"password": "secret-2"}),
+              "removal": ("DELETE", f"users/{user}")}[cause]
+    # Waits for a check of the connections. A pending check of all tenants would hide a fault.
+    add_user(acme, f"{user}-first")
+    with Client(acme.node, f"{user}-first@acme") as first:
+        acme.done("PUT", f"users/{user}-first", {"password": "secret-2"})
+        until(lambda: first.end_code)
+    with Client(acme.node, f"{user}@acme", user) as client:
+        assert client.code == 0
+        acme.done(*change)
+        assert until(lambda: client.end_code) == NOT_AUTHORIZED
+
+
 def test_a_request_needs_at_most_five_times_its_size(provider: Api) -> None:
     acme = program(provider, "acme:memory")
     for name, (call, body, words) in costly_bodies(2 * MIB).items():

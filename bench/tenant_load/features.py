@@ -117,6 +117,7 @@ def rule_changes(tenant: Tenant) -> Use:
     """change one of 20,000 access rules of 500 connections"""
     add_rules(tenant, RULES - 1)
     peers = tenant.connect_many("d", 500)
+    # The use names the connections, so that they stay open as long as it exists.
     return lambda turn: tenant.call("PUT", "access-rules/one",
                                     {"publish": [tenant.topic(f"d{len(peers) + turn}")]})
 
