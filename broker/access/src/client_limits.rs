@@ -13,7 +13,7 @@ use super::file::{CheckedRule, FilterTemplate};
 const LIMITS: [(&str, usize); 3] = [
     ("topic filters", 100_000),
     ("placeholders in its topic filters", 500),
-    ("rules with different lists of users or clients", 250),
+    ("rules that differ in effect, users or clients", 250),
 ];
 /// So many patterns take as long to compare as one more rule.
 const PATTERNS_PER_RULE: usize = 100;

@@ -357,7 +357,7 @@ impl AccessRule {
         publishes: bool,
     ) -> Vec<Option<TopicFilter>> {
         let templates = match publishes {
-            _ if self.audience(client).is_none() => return Vec::new(),
+            _ if self.patterns_for(client).is_none() => return Vec::new(),
             true => &self.publish,
             false => &self.subscribe,
         };
@@ -391,7 +391,7 @@ impl AccessRule {
     }
 
     /// The patterns that name `client`; `None` if the rule does not concern it.
-    pub(super) fn audience(&self, client: NamedClient<'_>) -> Option<MatchedPatterns<'_>> {
+    pub(super) fn patterns_for(&self, client: NamedClient<'_>) -> Option<MatchedPatterns<'_>> {
         let fits = |pattern: &NamePattern, name: &str| {
             // In an allowing rule, a pattern with `*` does not match a name that could stand for
             // several names in a topic filter.

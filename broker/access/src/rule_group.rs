@@ -102,6 +102,6 @@ impl RuleGroup {
     /// Whether its rules are about topics of `client`.
     pub(super) fn concerns(&self, client: NamedClient<'_>) -> bool {
         let rule = self.first().about_topics();
-        rule.is_some_and(|rule| rule.audience(client).is_some())
+        rule.is_some_and(|rule| rule.patterns_for(client).is_some())
     }
 }

@@ -35,7 +35,10 @@ impl SharedFilters {
         own: &[AccessRule],
     ) -> Box<[Arc<GrantedFilter>]> {
         let mut copied = GrantedLists::default();
-        for rule in own.iter().filter(|rule| rule.audience(client).is_some()) {
+        for rule in own
+            .iter()
+            .filter(|rule| rule.patterns_for(client).is_some())
+        {
             rule.grant(client, |_| true, &mut copied);
         }
         let merged = of_cluster.iter().filter_map(|group| group.merged());
@@ -46,9 +49,9 @@ impl SharedFilters {
         let unmerged = of_cluster.iter().filter(|group| group.merged().is_none());
         let mut groups: BTreeMap<_, Vec<&AccessRule>> = BTreeMap::new();
         for rule in of_file.chain(unmerged.flat_map(|group| group.about_topics())) {
-            if let Some(audience) = rule.audience(client) {
+            if let Some(patterns) = rule.patterns_for(client) {
                 rule.grant(client, |filter| !filter.is_fixed(), &mut copied);
-                groups.entry(audience).or_default().push(rule);
+                groups.entry(patterns).or_default().push(rule);
             }
         }
         let mut groups = Vec::from_iter(groups.into_values());
