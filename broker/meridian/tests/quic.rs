@@ -11,9 +11,8 @@ use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Endpoint, RecvStream};
 use tokio::time::timeout;
 
-use crate::security::tls::Authority;
 use crate::support::client::{Login, WAIT, publication};
-use crate::support::{Broker, free_port};
+use crate::support::{Authority, Broker, free_port};
 
 async fn next(receive: &mut RecvStream, decoder: &mut Decoder, input: &mut BytesMut) -> Packet {
     loop {

@@ -11,5 +11,5 @@ mod refusals;
 mod retained;
 mod service;
 mod slow;
-pub(crate) mod tls;
+mod tls;
 mod tokens;

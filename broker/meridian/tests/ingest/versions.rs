@@ -19,8 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{Ingest, ago, fix};
-use crate::security::tls::Authority;
-use crate::support::{Broker, free_port};
+use crate::support::{Authority, Broker, free_port};
 
 /// A connection whose requests follow each other.
 pub(super) enum Connection {

@@ -9,10 +9,10 @@ use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 
 use super::access::Files;
-use super::tls::{Authority, tls_client};
+use super::tls::tls_client;
 use crate::support::client::{Client, Login, WAIT};
 use crate::support::websocket::{BINARY, Socket, masked, upgrade_request};
-use crate::support::{Broker, free_port};
+use crate::support::{Authority, Broker, free_port};
 
 /// Silent sockets are closed after 10 s: a client that is served well before that did not have to
 /// wait for them.

@@ -8,9 +8,8 @@ use meridian_mqtt::packet::Version;
 use meridian_mqtt::reason::ReasonCode;
 
 use super::access::Files;
-use super::tls::Authority;
 use crate::support::client::{Client, Login, WAIT};
-use crate::support::{Broker, free_port};
+use crate::support::{Authority, Broker, free_port};
 
 /// The lines of the log about refused clients, as soon as one contains `wanted`.
 fn refusals(broker: &Broker, wanted: &str) -> Vec<String> {

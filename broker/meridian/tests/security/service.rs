@@ -13,9 +13,9 @@ use meridian_mqtt::reason::ReasonCode;
 use serde_json::{Value, json};
 
 use super::access::{Files, topics};
-use super::tls::{Authority, tls_client};
+use super::tls::tls_client;
 use crate::support::client::{Client, Login, ReadWrite, WAIT};
-use crate::support::{Broker, free_port};
+use crate::support::{Authority, Broker, free_port};
 
 /// A password that must not appear anywhere.
 const PASSWORD: &str = "hunter2-hunter2";

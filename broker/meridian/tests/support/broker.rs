@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use meridian_chaos_tests::shim::{Faults, Shim, Slot};
 use serde_json::Value;
 
+use super::polling::becomes_true;
 use super::{free_port, testdata};
 
 /// `meridian serve` in a folder of its own, on free ports of loopback. Killed when dropped.
@@ -215,30 +216,19 @@ impl Broker {
     }
 
     pub fn wait_until_ready(&self) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while Instant::now() < deadline {
-            if ureq::get(format!("http://127.0.0.1:{}/readyz", self.http))
-                .call()
-                .is_ok()
-            {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        panic!("the broker was not ready in time: {}", self.log());
+        let readiness = format!("http://127.0.0.1:{}/readyz", self.http);
+        self.until("the broker to be ready", || {
+            ureq::get(&readiness).call().is_ok()
+        });
     }
 
     /// Waits until `is_so` returns true.
     pub fn until(&self, what: &str, is_so: impl Fn() -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_so() {
-            assert!(
-                Instant::now() < deadline,
-                "waited in vain for {what}: {}",
-                self.log()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        assert!(
+            becomes_true(Duration::from_secs(60), is_so),
+            "waited in vain for {what}: {}",
+            self.log()
+        );
     }
 
     pub fn metrics(&self) -> String {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::polling::becomes_true;
 use super::{Broker, free_port};
 
 /// Real nodes on loopback.
@@ -67,13 +68,9 @@ impl Cluster {
     }
 
     pub fn until(&self, what: &str, is_so: impl Fn(&Cluster) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(90);
-        while !is_so(self) {
-            if Instant::now() > deadline {
-                let logs: Vec<String> = self.nodes.iter().map(Broker::log).collect();
-                panic!("waited in vain for {what}: {}", logs.join("\n==\n"));
-            }
-            std::thread::sleep(Duration::from_millis(50));
+        if !becomes_true(Duration::from_secs(90), || is_so(self)) {
+            let logs: Vec<String> = self.nodes.iter().map(Broker::log).collect();
+            panic!("waited in vain for {what}: {}", logs.join("\n==\n"));
         }
     }
 

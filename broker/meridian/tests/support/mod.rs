@@ -1,11 +1,13 @@
 //! Helpers for tests with real brokers.
 #![allow(unreachable_pub, reason = "a program of tests exports nothing")]
 
+mod authority;
 mod broker;
 pub mod client;
 mod cluster;
 pub mod http_server;
 mod oracle;
+mod polling;
 #[path = "../../../../sinks/tests/support/process.rs"]
 pub mod process;
 mod publishing;
@@ -14,6 +16,7 @@ pub mod websocket;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+pub use authority::{Authority, Pair};
 pub use broker::Broker;
 pub use cluster::Cluster;
 pub use oracle::{Events, add_alert, differences};
