@@ -32,11 +32,22 @@ BROWSER_OPTIONS = [
     "--disable-quic", "--disable-background-networking", "--disable-component-update",
     "--disable-sync", f"--disable-features={','.join(UNUSED_FEATURES)}",
 ]
+KEEPS_PICTURES = "MERIDIAN_PICTURES" in os.environ
 # The processor draws the map. So a page has few frames, and few pixels unless pictures are kept.
 PAGE_OPTIONS = {
     "locale": "en-IE", "reduced_motion": "reduce",
-    "device_scale_factor": 1 if "MERIDIAN_PICTURES" in os.environ else 0.5,
+    "device_scale_factor": 1 if KEEPS_PICTURES else 0.5,
 }
+# Answers the requests for the coasts of the world with an atlas that has none. Cutting the real one
+# into tiles takes longer than most tests.
+WITHOUT_COASTS = """{
+    const nothing = { type: 'GeometryCollection', geometries: [] };
+    const atlas = { type: 'Topology', arcs: [], objects: { countries: nothing, land: nothing } };
+    const fetchFromNode = fetch;
+    const isAtlas = (resource) => /\\/countries-\\d+m\\.json$/.test(resource);
+    window.fetch = async (resource, options) =>
+        isAtlas(resource) ? Response.json(atlas) : fetchFromNode(resource, options);
+}"""
 
 
 def free_ports():
@@ -208,12 +219,18 @@ def browser():
 
 @pytest.fixture
 def open_page(browser):
-    """Returns a function that opens pages. An error in one of them fails the test."""
+    """Returns a function that opens pages. An error in one of them fails the test. Only a page
+    with `is_whole` has the service worker, which copies all files and hides requests from a test.
+    Only such a page, or one for a picture, has the coasts of the map."""
     errors, contexts = [], []
 
-    def open_page(url, **options):
+    def open_page(url, is_whole=False, **options):
         context = browser.new_context(**PAGE_OPTIONS | options)
         contexts.append(context)
+        if not is_whole:
+            context.add_init_script("delete Navigator.prototype.serviceWorker")
+        if not is_whole and not KEEPS_PICTURES:
+            context.add_init_script(WITHOUT_COASTS)
         page = context.new_page()
         page.set_default_timeout(WAIT_TIMEOUT_MS)
         page.on("pageerror", lambda error: errors.append(str(error)))

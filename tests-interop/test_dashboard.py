@@ -145,8 +145,6 @@ def test_the_page_says_why_a_vehicle_does_not_report(node, open_page):
 
 def test_earlier_alerts_come_after_a_failed_attempt(node, open_page):
     page = open_page("about:blank")
-    # A service worker would hide the requests of the page from this test.
-    page.add_init_script("delete Navigator.prototype.serviceWorker")
     page.goto(f"http://127.0.0.1:{node.http}/#/alerts")
     attempts = []
 
@@ -243,8 +241,6 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     report("truck-12", yesterday, 5, 61.06)
     report("truck-12", now, 0, 61.50)
     page = open_page("about:blank", timezone_id="Asia/Tokyo")
-    # A service worker would hide the requests of the page from this test.
-    page.add_init_script("delete Navigator.prototype.serviceWorker")
     page.goto(f"http://127.0.0.1:{node.http}/#/fleet/truck-12")
     expect(page.get_by_role("img", name="Live")).to_be_visible()
     page.get_by_role("link", name="Today").click()
@@ -478,8 +474,6 @@ tiles = "{home}/streets.pmtiles"
     broker.start()
     try:
         page = open_page("about:blank")
-        # A service worker would hide the requests of the page from this test.
-        page.add_init_script("delete Navigator.prototype.serviceWorker")
         page.goto(home)
         expect(page.get_by_role("alert")).to_contain_text("answers with the status 404")
         page.route("**/streets.pmtiles", answer)
@@ -509,7 +503,7 @@ api_token = "{TOKEN}"
         address = f"http://127.0.0.1:{broker.http}/"
         with pytest.raises(urllib.error.HTTPError, match="401"):
             urllib.request.urlopen(f"{address}api/v1/nodes", timeout=30)
-        page = open_page(address)
+        page = open_page(address, is_whole=True)
         page.get_by_role("button", name="Use a token").click()
         page.get_by_label("Token").fill(TOKEN)
         page.get_by_role("button", name="Sign in").click()

@@ -77,8 +77,6 @@ def test_the_page_draws_names_from_the_file_and_asks_no_other_server(tmp_path, o
     owner = '<a href="https://example.com/licence">&copy; Surveyors</a><img src="/x">'
     with running(tmp_path, MAP) as node:
         page = open_page("about:blank")
-        # A service worker would hide the requests of the page from this test.
-        page.add_init_script("delete Navigator.prototype.serviceWorker")
         page.add_init_script(RECORD_LETTERS)
         asked = []
         page.on("request", lambda request: asked.append(request.url))
