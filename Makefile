@@ -25,7 +25,7 @@ CHAOS = $(BUILT)/debug/meridian-chaos --program $(BUILT)/debug/meridian --rate $
 # With the profile and the features of the tests, so that nothing is compiled twice.
 BUILD_CHAOS := scripts/cargo-compile test --locked --quiet --no-run --workspace --test tests --test campaigns
 # The traces of `make bench-traces`, and the program that replays them.
-TRACES := liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
+TRACES ?= liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
 REPLAY := cargo test --locked --profile bench -p meridian --test tests --
 # Prints the tests that `--list` has found. Fails if there is none, which Cargo takes for a success.
 SELECTED := grep ': test$$' || { echo "no test was found with the name in the Makefile" >&2; exit 1; }
@@ -55,7 +55,7 @@ test: ## installs what is missing, runs every check and every test
 	@scripts/test
 
 # If the tools for packages cannot be installed, only `make package` fails.
-nightly: ## the long runs: generated input, many simulated seeds, all fault campaigns; HOURS=12
+nightly: ## the long runs: generated input, many simulated seeds, all fault campaigns; HOURS=12 ONLY='chaos-*'
 	@scripts/setup --tests
 	-@scripts/setup --package
 	@scripts/nightly $(CAMPAIGNS)
@@ -113,7 +113,7 @@ bench-traces: ## replays all recorded traces and compares every event with the e
 	for trace in $(TRACES); do \
 		MERIDIAN_TRACES=$$trace $(REPLAY) --nocapture a_replayed_trace || status=1; \
 	done; \
-	MERIDIAN_TRACES=austin_raworder MERIDIAN_FAULTS=100 \
+	MERIDIAN_TRACES=austin_raworder MERIDIAN_FAULTS=$(or $(FAULTS),100) \
 		$(REPLAY) --nocapture leaders_killed_while_devices_cross || status=1; \
 	exit $$status
 
