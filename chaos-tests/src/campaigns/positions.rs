@@ -27,8 +27,6 @@ const DEVICES: usize = 12;
 const READERS: usize = 4;
 /// Minimum of linearizable reads in a round.
 const READS_MIN: u64 = 1000;
-/// The same beside other tests, where the readers pause longer.
-const READS_MIN_LENIENT: u64 = 300;
 /// How long a round waits for that minimum, on a machine that is slow or busy.
 const READS_WITHIN: Duration = Duration::from_secs(60);
 /// Limit for the lag of a node's own copy behind the acknowledged fixes, for 99 of 100 reads.
@@ -39,7 +37,7 @@ const AWAY: Duration = Duration::from_secs(4);
 /// Pause of a reading client after each answer. Without it, the readers alone would use all cores.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 /// The same beside other tests, where times are not judged.
-const READ_PAUSE_LENIENT: Duration = Duration::from_millis(150);
+const READ_PAUSE_LENIENT: Duration = Duration::from_millis(40);
 
 /// Time limit for the answers to the last fixes.
 const FINISH_MAX: Duration = Duration::from_secs(120);
@@ -173,10 +171,6 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
     let mut cluster = blocking(|| Cluster::start(options.setup(NODES, None)))?;
     let mut random = Random::new(options.seed);
     let position_clients = PositionClients::start(&cluster, options, &mut random).await?;
-    let reads_min = match options.lenient {
-        true => READS_MIN_LENIENT,
-        false => READS_MIN,
-    };
     let mut fewest = u64::MAX;
     for round in 0..options.rounds as usize {
         let before = position_clients.reads();
@@ -186,7 +180,7 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         inject(&mut cluster, leader, fault).await?;
         blocking(|| cluster.wait_for_all_replicas(&[0, 1, 2]))?;
         let deadline = Instant::now() + READS_WITHIN;
-        while position_clients.reads() - before < reads_min && Instant::now() < deadline {
+        while position_clients.reads() - before < READS_MIN && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let reads = position_clients.reads() - before;
@@ -203,7 +197,7 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
     let published = position_clients
         .finish(&cluster, report, crossings_min)
         .await?;
-    report.at_least("linearizable reads in each round", fewest, reads_min);
+    report.at_least("linearizable reads in each round", fewest, READS_MIN);
     require_acknowledged(report, options, &published);
     report.replicas(&blocking(|| cluster.replicas_agree(&[0, 1, 2])));
     Ok(())
