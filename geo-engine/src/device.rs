@@ -7,6 +7,7 @@ mod told;
 
 use std::sync::Arc;
 
+use compact_str::CompactString;
 use told::Told;
 pub use told::{CALLS_FOR_HELP, calls_for_help};
 
@@ -69,7 +70,7 @@ pub enum StateError {
 /// The state of a device after its last accepted fix.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct TrackedDevice {
-    pub(crate) region: Box<str>,
+    pub(crate) region: CompactString,
     pub(crate) last: Fix,
     /// The last reported position.
     pub(crate) reported: TimedPoint,

@@ -30,6 +30,7 @@ pub use absence::Absence;
 use absence::{Noted, Runs, Silences};
 pub use admit::Verdict;
 use ahash::HashMap;
+use compact_str::CompactString;
 use handover::Released;
 pub use handover::{HandoverTarget, Residence};
 pub use hold::{HOLD_GRACE_MS, HOLD_S_MAX};
@@ -101,8 +102,9 @@ pub struct GeoEngine {
     settings: Settings,
     fences: Arc<FenceIndex>,
     generation: u64,
-    /// The boxes keep the table small, because the shard waits while it grows.
-    devices: HashMap<Box<str>, Box<Tracked>>,
+    /// The boxes keep the table small, because the shard waits while it grows. Short keys lie in
+    /// the table itself, which saves each fix a wait for memory.
+    devices: HashMap<CompactString, Box<Tracked>>,
     positions: PositionCache,
     presence_rules: PresenceRules,
     driving_rules: DrivingRules,
@@ -216,9 +218,9 @@ impl GeoEngine {
     /// The devices in no particular order, each with the region of its last message.
     pub fn devices(&self) -> impl Iterator<Item = (&str, &str)> {
         let placed = self.devices.iter();
-        let placed = placed.map(|(name, tracked)| (name, &tracked.device));
-        let all = placed.chain(&self.unplaced);
-        all.map(|(name, device)| (&**name, &*device.region))
+        let placed = placed.map(|(name, tracked)| (&**name, &*tracked.device.region));
+        let unplaced = self.unplaced.iter();
+        placed.chain(unplaced.map(|(name, device)| (&**name, &*device.region)))
     }
 
     /// The last accepted fix of a device.

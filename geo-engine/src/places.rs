@@ -19,19 +19,28 @@ use crate::distance::{EARTH_RADIUS_M, distance_m};
 /// of a cell, rounded up.
 const DIAGONAL: f64 = 1.75;
 
+const UNKNOWN_SLOT: &str = "a slot is used only until its device is removed";
+
 /// The number of a cell along each axis.
 type Cell = [i64; 3];
 
-/// Devices, sorted by place.
+/// Where [`Places`] has a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CellSlot {
+    cell: Cell,
+    index: usize,
+}
+
+/// Devices, sorted into cells.
 #[derive(Debug)]
 pub(crate) struct Places {
     /// Number of cells side by side in an earth radius.
     scale: f64,
     /// The cells with devices.
     cells: RTree<Cell>,
-    /// The devices of each cell, with their places. Those of a place are together: many may have
-    /// exactly the same, such as a depot or a default position.
-    devices: HashMap<Cell, BTreeSet<(Coordinate, Arc<str>)>>,
+    /// The devices of each cell, with their places. The order differs between replicas, so no
+    /// result may depend on it.
+    devices: HashMap<Cell, Vec<(Coordinate, Arc<str>)>>,
 }
 
 impl Places {
@@ -45,45 +54,46 @@ impl Places {
         }
     }
 
-    /// Adds a device at a place. It may be at other places, too.
-    pub(crate) fn add(&mut self, device: &Arc<str>, at: Coordinate) {
+    /// Adds a device at a place.
+    pub(crate) fn add(&mut self, device: Arc<str>, at: Coordinate) -> CellSlot {
         let cell = self.cell(at);
         let devices = self.devices.entry(cell).or_default();
         if devices.is_empty() {
             self.cells.insert(cell);
         }
-        devices.insert((at, Arc::clone(device)));
+        devices.push((at, device));
+        let index = devices.len() - 1;
+        CellSlot { cell, index }
     }
 
-    /// Removes a device from a place.
-    pub(crate) fn remove(&mut self, device: &Arc<str>, at: Coordinate) {
-        let cell = self.cell(at);
-        let Some(devices) = self.devices.get_mut(&cell) else {
-            return;
-        };
-        devices.remove(&(at, Arc::clone(device)));
+    /// Removes the device in `slot`. Returns it, and the device that has this slot from now on.
+    pub(crate) fn remove(&mut self, slot: CellSlot) -> (Arc<str>, Option<Arc<str>>) {
+        let devices = self.devices.get_mut(&slot.cell).expect(UNKNOWN_SLOT);
+        let (_, removed) = devices.swap_remove(slot.index);
+        let successor = devices.get(slot.index).map(|(_, name)| Arc::clone(name));
         if devices.is_empty() {
-            self.devices.remove(&cell);
-            self.cells.remove(&cell);
+            self.devices.remove(&slot.cell);
+            self.cells.remove(&slot.cell);
+        } else if devices.len() < devices.capacity() / 4 {
+            devices.shrink_to(2 * devices.len());
         }
+        (removed, successor)
+    }
+
+    /// Moves the device in `slot`, if `to` is in the same cell. Returns whether it has.
+    pub(crate) fn move_in_cell(&mut self, slot: CellSlot, to: Coordinate) -> bool {
+        let stays = self.cell(to) == slot.cell;
+        if stays {
+            self.devices.get_mut(&slot.cell).expect(UNKNOWN_SLOT)[slot.index].0 = to;
+        }
+        stays
     }
 
     /// See [`crate::GeoEngine::prefetch`].
-    pub(crate) fn prefetch(&self, places: impl Iterator<Item = Coordinate>) {
-        let cells = Vec::from_iter(places.map(|at| self.cell(at)));
-        for devices in Vec::from_iter(cells.iter().filter_map(|cell| self.devices.get(cell))) {
-            std::hint::black_box(
-                [devices.first(), devices.last()].map(|end| end.map(|(at, _)| *at)),
-            );
-        }
-    }
-
-    /// Moves a device from one place to another one.
-    pub(crate) fn shift(&mut self, device: &Arc<str>, from: Coordinate, to: Coordinate) {
-        if from != to {
-            // In this order, a cell that the device does not leave stays in the tree.
-            self.add(device, to);
-            self.remove(device, from);
+    pub(crate) fn prefetch(&self, slots: impl Iterator<Item = CellSlot>) {
+        let found = slots.filter_map(|slot| self.devices.get(&slot.cell)?.get(slot.index));
+        for (at, _) in Vec::from_iter(found) {
+            std::hint::black_box(*at);
         }
     }
 
@@ -109,7 +119,7 @@ impl Places {
             if libm::sqrt(distance_2 as f64) > self.reach(farthest_m) {
                 break;
             }
-            // The last place with its distance: the next device may be there, too.
+            // The next device may have the same place, such as a depot or a default position.
             let mut last = (at, 0.0);
             for (place, device) in self.in_cell(*cell) {
                 if last.0 != place {
@@ -156,16 +166,18 @@ impl Places {
         inside.map(|(_, device)| device)
     }
 
-    /// All devices with their places. Panics if the cells disagree with them.
-    pub(crate) fn checked(&self) -> impl Iterator<Item = (Coordinate, &Arc<str>)> {
+    /// All devices with their slots and places. Panics if the cells disagree with them.
+    pub(crate) fn checked(&self) -> impl Iterator<Item = (CellSlot, Coordinate, &Arc<str>)> {
         let used: BTreeSet<Cell> = self.devices.keys().copied().collect();
         let known: BTreeSet<Cell> = self.cells.iter().copied().collect();
         assert_eq!(used, known, "the cells with devices");
         assert_eq!(known.len(), self.cells.size(), "each cell once");
         used.into_iter().flat_map(move |cell| {
             assert!(self.in_cell(cell).next().is_some(), "{cell:?} is empty");
-            self.in_cell(cell).inspect(move |(at, device)| {
-                assert_eq!(cell, self.cell(*at), "{device} is in another cell");
+            let devices = self.in_cell(cell).enumerate();
+            devices.map(move |(index, (at, device))| {
+                assert_eq!(cell, self.cell(at), "{device} is in another cell");
+                (CellSlot { cell, index }, at, device)
             })
         })
     }
@@ -231,20 +243,25 @@ mod tests {
         ) {
             let mut places = Places::new(cell_m);
             let mut known: Vec<Option<(Coordinate, Arc<str>)>> = vec![None; 40];
+            let mut slots: HashMap<Arc<str>, CellSlot> = HashMap::default();
             for (number, to) in moves {
                 let name: Arc<str> = format!("d{number:02}").into();
                 // Every third device stays at one depot.
                 let to = if number % 3 == 0 { at } else { to };
-                let before = known[number].replace((to, Arc::clone(&name)));
-                if let Some((from, _)) = before.filter(|(from, _)| *from != to) {
-                    places.add(&name, to);
-                    places.remove(&name, from);
-                } else {
-                    places.add(&name, to);
+                known[number] = Some((to, Arc::clone(&name)));
+                if let Some(slot) = slots.get(&name).copied() {
+                    if places.move_in_cell(slot, to) {
+                        continue;
+                    }
+                    let (removed, successor) = places.remove(slot);
+                    prop_assert_eq!(&removed, &name);
+                    slots.extend(successor.map(|successor| (successor, slot)));
                 }
+                slots.insert(Arc::clone(&name), places.add(name, to));
             }
             let known: Vec<_> = known.into_iter().flatten().collect();
             prop_assert_eq!(places.checked().count(), known.len());
+            prop_assert!(places.checked().all(|(slot, _, name)| slots[name] == slot));
 
             let distances = known.iter().map(|(place, name)| (distance_m(at, *place), name));
             let mut near: Vec<_> = distances.filter(|(far_m, _)| *far_m <= radius_m).collect();

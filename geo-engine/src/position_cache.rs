@@ -8,6 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ahash::HashMap;
+use compact_str::CompactString;
 use rstar::AABB;
 
 use crate::bounds;
@@ -17,7 +18,7 @@ use crate::distance::{EARTH_RADIUS_M, distance_m};
 use crate::fence::Fence;
 use crate::fix::Fix;
 use crate::key_selection::KeySelection;
-use crate::places::{Places, unit_vector};
+use crate::places::{CellSlot, Places, unit_vector};
 
 /// Limit of devices that are searched by place. With more of them in an area, the search goes by
 /// name, so that the cost depends on the size of the page.
@@ -144,15 +145,16 @@ pub struct AreaPage {
 
 #[derive(Debug)]
 struct CachedPosition {
-    region: Box<str>,
+    region: CompactString,
     fix: Fix,
+    slot: CellSlot,
 }
 
 /// Last positions by device and by place. Results are sorted by distance, if there is one, then by
 /// device.
 #[derive(Debug)]
 pub struct PositionCache {
-    entries: HashMap<Arc<str>, CachedPosition>,
+    entries: HashMap<CompactString, CachedPosition>,
     names: BTreeSet<Arc<str>>,
     places: Places,
 }
@@ -186,41 +188,57 @@ impl PositionCache {
 
     /// Stores a fix, even if the device has a newer one.
     pub(crate) fn put(&mut self, device: &str, region: &str, fix: &Fix) {
-        let Some((name, entry)) = self.entries.get_key_value(device) else {
+        let Some(entry) = self.entries.get_mut(device) else {
             let name: Arc<str> = device.into();
-            self.places.add(&name, fix.at);
             self.names.insert(Arc::clone(&name));
             let entry = CachedPosition {
                 region: region.into(),
                 fix: fix.clone(),
+                slot: self.places.add(name, fix.at),
             };
-            self.entries.insert(name, entry);
+            self.entries.insert(device.into(), entry);
             return;
         };
-        if entry.fix.at != fix.at {
-            self.places.shift(name, entry.fix.at, fix.at);
-        }
-        let entry = self.entries.get_mut(device).expect("found above");
+        let (slot, has_moved) = (entry.slot, entry.fix.at != fix.at);
         entry.fix.clone_from(fix);
-        if *entry.region != *region {
+        if entry.region != region {
             entry.region = region.into();
         }
+        if has_moved && !self.places.move_in_cell(slot, fix.at) {
+            let name = self.vacate(slot);
+            let slot = self.places.add(name, fix.at);
+            self.set_slot(device, slot);
+        }
+    }
+
+    /// Takes a device out of its cell. Returns its name.
+    fn vacate(&mut self, slot: CellSlot) -> Arc<str> {
+        let (name, successor) = self.places.remove(slot);
+        if let Some(successor) = successor {
+            self.set_slot(&successor, slot);
+        }
+        name
+    }
+
+    fn set_slot(&mut self, device: &str, slot: CellSlot) {
+        let entry = self.entries.get_mut(device);
+        entry.expect("each device in a cell has a position").slot = slot;
     }
 
     /// See [`crate::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, devices: &[&str]) {
         let known = Vec::from_iter(devices.iter().filter_map(|key| self.entries.get(*key)));
         for entry in &known {
-            std::hint::black_box((entry.fix.ts_ms, entry.region.bytes().next()));
+            std::hint::black_box((entry.fix.ts_ms, entry.fix.speed_mps, entry.region.len()));
         }
-        self.places.prefetch(known.iter().map(|entry| entry.fix.at));
+        self.places.prefetch(known.iter().map(|entry| entry.slot));
     }
 
     /// Deletes a device.
     pub(crate) fn remove(&mut self, device: &str) {
-        if let Some((name, entry)) = self.entries.remove_entry(device) {
+        if let Some(entry) = self.entries.remove(device) {
             self.names.remove(device);
-            self.places.remove(&name, entry.fix.at);
+            self.vacate(entry.slot);
         }
     }
 
@@ -229,14 +247,14 @@ impl PositionCache {
         assert!(
             self.names
                 .iter()
-                .all(|name| self.entries.contains_key(name))
+                .all(|name| self.entries.contains_key(&**name))
         );
         assert_eq!(self.names.len(), self.entries.len(), "the names of devices");
         let mut count = 0;
-        for (at, device) in self.places.checked() {
-            let entry = self.entries.get(device);
+        for (slot, at, device) in self.places.checked() {
+            let entry = self.entries.get(&**device);
             assert!(
-                entry.is_some_and(|entry| entry.fix.at == at),
+                entry.is_some_and(|entry| (entry.slot, entry.fix.at) == (slot, at)),
                 "{device} is at another place"
             );
             count += 1;
@@ -310,7 +328,7 @@ impl PositionCache {
         let found = loop {
             let own = || self.keys_among(keys, "");
             if !keys.has_all() && own().nth(count.max(ONE_BY_ONE_MAX)).is_none() {
-                let all = own().map(|key| (distance_m(at, self.entries[key].fix.at), key));
+                let all = own().map(|key| (distance_m(at, self.entries[&**key].fix.at), key));
                 let mut found = Vec::from_iter(all.filter(|(away_m, _)| *away_m <= radius_m));
                 found.sort_by(|a, b| a.0.total_cmp(&b.0));
                 break found;
@@ -325,7 +343,7 @@ impl PositionCache {
         };
         let first = found.into_iter().take(max);
         first
-            .map(|(away_m, key)| located(key, &self.entries[key], Some(away_m)))
+            .map(|(away_m, key)| located(key, &self.entries[&**key], Some(away_m)))
             .collect()
     }
 
@@ -398,7 +416,7 @@ impl PositionCache {
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         let names = names.range::<str, _>(behind).take(limit);
         let with_region = |name: &Arc<str>| {
-            let entry = self.entries.get(name).expect("each name has a position");
+            let entry = self.entries.get(&**name).expect("each name has a position");
             (Arc::clone(name), &*entry.region)
         };
         names.map(with_region).collect()
@@ -427,7 +445,7 @@ impl PositionCache {
     ) -> AreaPage {
         let mut page = AreaPage::default();
         for (count, name) in names.enumerate() {
-            let Some(entry) = self.entries.get(name) else {
+            let Some(entry) = self.entries.get(&**name) else {
                 continue;
             };
             if area.contains(&entry.region, name, entry.fix.at) {

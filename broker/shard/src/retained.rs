@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_mqtt::topic_map::{ScanCursor, TopicMap};
+use meridian_proto::v1::EnrichedPosition;
 use prost::Message as _;
 
 use crate::device_topics::DeviceTopics;
@@ -69,22 +70,23 @@ impl RetainedMessages {
     pub(crate) fn put_position(
         &mut self,
         topic: &str,
-        position: &meridian_proto::v1::EnrichedPosition,
+        position: &EnrichedPosition,
         writes: &mut dyn Writes,
     ) {
         let key = keys::named(keys::RETAINED, topic);
-        let retained = log::Retained {
-            body: Some(log::retained::Body::Position(position.clone())),
-            next_offset: position.offset + 1,
-        };
-        // A position has no user and no expiry, so only the bytes change if it replaces another.
+        let next_offset = position.offset + 1;
         if let Some(known) = self.by_topic.get_mut(topic)
-            && message_of(known).is_none()
+            && let before = kept(known)
+            && let Some(log::retained::Body::Position(old)) = &mut known.body
         {
-            self.kept.change(kept(known), kept(&retained));
-            writes.put(&key, &retained.encode_to_vec());
-            *known = retained;
+            // A position has no user and no expiry, so only the bytes change.
+            overwrite(old, position);
+            known.next_offset = next_offset;
+            self.kept.change(before, kept(known));
+            writes.put(&key, &known.encode_to_vec());
         } else if let Some(name) = topic_name(topic) {
+            let body = Some(log::retained::Body::Position(position.clone()));
+            let retained = log::Retained { body, next_offset };
             writes.put(&key, &retained.encode_to_vec());
             self.insert(name, retained);
         }
@@ -218,7 +220,6 @@ impl RetainedMessages {
         let topics = Vec::from_iter(topics);
         for retained in Vec::from_iter(topics.iter().filter_map(|it| self.by_topic.get(it))) {
             if let Some(log::retained::Body::Position(old)) = &retained.body {
-                // The allocator gives their memory to the next position.
                 let texts = [&old.event_id, &old.device, &old.region, &old.shard];
                 std::hint::black_box(texts.map(|text| text.bytes().next()));
             }
@@ -226,7 +227,7 @@ impl RetainedMessages {
     }
 
     /// The reported position that is retained for a topic.
-    pub(crate) fn position(&self, topic: &str) -> Option<&meridian_proto::v1::EnrichedPosition> {
+    pub(crate) fn position(&self, topic: &str) -> Option<&EnrichedPosition> {
         match self.by_topic.get(topic)?.body.as_ref()? {
             log::retained::Body::Position(position) => Some(position),
             log::retained::Body::Message(_) => None,
@@ -235,10 +236,7 @@ impl RetainedMessages {
 
     /// Like [`RetainedMessages::position`], with the offset after that of its event; 0 if this
     /// shard has no such event.
-    pub(crate) fn reported(
-        &self,
-        topic: &TopicName,
-    ) -> Option<(&meridian_proto::v1::EnrichedPosition, u64)> {
+    pub(crate) fn reported(&self, topic: &TopicName) -> Option<(&EnrichedPosition, u64)> {
         let retained = self.by_topic.get(topic)?;
         match retained.body.as_ref()? {
             log::retained::Body::Position(position) => Some((position, retained.next_offset)),
@@ -352,6 +350,25 @@ impl RetainedMessages {
     pub(crate) fn len(&self) -> usize {
         self.by_topic.len()
     }
+}
+
+/// Like `clone_from`, but keeps the memory of the texts. If that were freed, the allocator would
+/// spread short-lived values over the memory of all devices, which is too large for the processor's
+/// cache.
+fn overwrite(old: &mut EnrichedPosition, new: &EnrichedPosition) {
+    let reuse = |old: &mut String, new: &String| {
+        old.clone_from(new);
+        std::mem::take(old)
+    };
+    *old = EnrichedPosition {
+        event_id: reuse(&mut old.event_id, &new.event_id),
+        device: reuse(&mut old.device, &new.device),
+        region: reuse(&mut old.region, &new.region),
+        shard: reuse(&mut old.shard, &new.shard),
+        position: new.position.clone(),
+        fences: new.fences.clone(),
+        ..*new
+    };
 }
 
 fn message_of(retained: &log::Retained) -> Option<&log::Message> {

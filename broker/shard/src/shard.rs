@@ -29,6 +29,7 @@ use std::collections::BTreeMap;
 
 pub use excerpt_streams::ExcerptNews;
 use meridian_geo_engine::GeoEngine;
+pub use prefetch::PREFETCHED_MAX;
 use prost::Message as _;
 use settings::default_settings;
 pub use stored_devices::for_each_stored_device;
@@ -208,7 +209,7 @@ impl ShardState {
         let mut commands = commands.drain(admitted);
         while commands.len() > 0 {
             self.prefetch(commands.as_slice());
-            for command in commands.by_ref().take(prefetch::PREFETCHED_MAX) {
+            for command in commands.by_ref().take(PREFETCHED_MAX) {
                 replies.push(match &mut fences {
                     Some(fences) => self.make_fence_change(fences),
                     None => self.command(command, writes, effects),

@@ -126,7 +126,7 @@ impl GeoEngine {
         for (name, tracked) in &mut self.devices {
             let presence = &mut tracked.device.presence;
             if presence.leave(now_ms, |carrier| carrier.run() == run) {
-                left.push(name.clone());
+                left.push(name.as_str().into());
             }
         }
         left.sort_unstable();
@@ -181,7 +181,7 @@ impl GeoEngine {
     /// then by name.
     pub fn next_absence(&mut self, now_ms: i64) -> Option<Absence> {
         let (_, name, lapse) = self.next_silence(now_ms)?;
-        let device = &mut self.devices.get_mut(&name)?.device;
+        let device = &mut self.devices.get_mut(&*name)?.device;
         device.presence.lapse(lapse);
         let (kind, reason) = lapse.alert();
         let alert = AlertFacts {
@@ -229,7 +229,7 @@ impl GeoEngine {
             }
             // The device has sent a fix meanwhile, or is deleted.
             self.silences.0[at].pop_first();
-            if let Some(tracked) = self.devices.get_mut(&name)
+            if let Some(tracked) = self.devices.get_mut(&*name)
                 && tracked.noted[at] == Some(noted_ms)
             {
                 tracked.noted[at] = since_ms;

@@ -10,6 +10,7 @@ impl GeoEngine {
         self.positions.check();
         let mut runs = Runs::default();
         for (device, tracked) in &self.devices {
+            let device = device.as_str();
             assert!(
                 !self.released.contains_key(device),
                 "{device} is here, and was released"
@@ -22,7 +23,7 @@ impl GeoEngine {
             );
             runs.add(tracked.device.presence.carriers());
             if let Some(hold) = tracked.device.hold.as_ref().filter(|_| !tracked.is_aside) {
-                let is_listed = self.holds.contains(&(hold.until_ms, device.clone()));
+                let is_listed = self.holds.contains(&(hold.until_ms, device.into()));
                 assert!(is_listed, "the hold of {device} is not listed");
             }
             self.check_silences(device, tracked);

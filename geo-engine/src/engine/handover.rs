@@ -243,7 +243,7 @@ impl GeoEngine {
     pub fn released_region(&self, device: &str) -> Option<Box<str>> {
         // Not from the position cache, which may be newer on the leader.
         let state = self.released.get(device)?.state.as_deref()?;
-        Some(TrackedDevice::from_bytes(state).ok()?.region)
+        Some(TrackedDevice::from_bytes(state).ok()?.region.into())
     }
 
     /// Moves the device to another region without a fix.

@@ -11,6 +11,11 @@ use crate::driving::Driving;
 use crate::fix::Fix;
 use crate::receiver::{self, Shift};
 
+/// The room for the notes of a device grows in these steps.
+const NOTES_STEP_BYTES: usize = 128;
+/// Notes that have become shorter keep their room up to this size.
+const REUSED_NOTES_BYTES_MAX: usize = 1024;
+
 /// The stored state of a device that has a position, without an engine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DeviceRecord {
@@ -55,8 +60,17 @@ impl GeoEngine {
 
     /// Replaces the result of [`GeoEngine::notes`].
     pub fn set_notes(&mut self, device: &str, notes: Vec<u8>) {
-        if let Some(tracked) = self.devices.get_mut(device) {
-            tracked.device.notes = notes;
+        let Some(tracked) = self.devices.get_mut(device) else {
+            return;
+        };
+        let known = &mut tracked.device.notes;
+        // The allocator would hand the freed memory, which has left the processor's cache, to the
+        // next short-lived value.
+        if (notes.len()..=REUSED_NOTES_BYTES_MAX).contains(&known.capacity()) {
+            known.clone_from(&notes);
+        } else {
+            *known = Vec::with_capacity(notes.len().next_multiple_of(NOTES_STEP_BYTES));
+            known.extend(notes);
         }
     }
 

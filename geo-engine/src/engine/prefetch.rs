@@ -6,31 +6,41 @@
 use std::hint::black_box;
 
 use super::GeoEngine;
+use crate::device::TrackedDevice;
 
 const CACHE_LINE_BYTES: usize = 64;
 
 impl GeoEngine {
-    /// Reads what the next fixes of `devices` need. Changes nothing.
+    /// Reads what applying the next fixes of `devices` needs. Changes nothing.
     pub fn prefetch(&self, devices: &[&str]) {
-        let known = Vec::from_iter(devices.iter().filter_map(|key| self.devices.get(*key)));
-        for tracked in &known {
-            let state = &tracked.device;
-            black_box((
-                tracked.is_aside,
-                state.moves,
-                state.last.ts_ms,
-                state.last.speed_mps,
-            ));
-            black_box((state.notes.len(), state.recent.pages, state.visits.len()));
-        }
-        for tracked in known {
-            let state = &tracked.device;
-            black_box(state.region.bytes().next());
-            black_box(state.presence.carriers().first().copied());
+        for state in self.prefetch_states(devices) {
             read_lines(&state.notes);
-            read_lines(&state.recent.ids);
         }
         self.positions.prefetch(devices);
+    }
+
+    /// Reads what [`GeoEngine::admit`] needs for the next fixes of `devices`. Changes nothing.
+    pub fn prefetch_for_admission(&self, devices: &[&str]) {
+        self.prefetch_states(devices);
+    }
+
+    fn prefetch_states(&self, devices: &[&str]) -> Vec<&TrackedDevice> {
+        let known = Vec::from_iter(devices.iter().filter_map(|key| self.devices.get(*key)));
+        // A state covers a dozen cache lines, and these fields are spread over them.
+        for tracked in &known {
+            let state = &tracked.device;
+            black_box((tracked.is_aside, tracked.horizon.is_some(), tracked.noted));
+            black_box((state.moves, state.last.ts_ms, state.last.speed_mps));
+            black_box((state.notes.len(), state.recent.pages, state.visits.len()));
+            black_box((state.region.len(), state.halt.is_some(), state.pace));
+            black_box((state.odometer_m, state.stop.stopped, state.driving));
+        }
+        let states = Vec::from_iter(known.into_iter().map(|tracked| &tracked.device));
+        for state in &states {
+            black_box(state.presence.carriers().first().copied());
+            read_lines(&state.recent.ids);
+        }
+        states
     }
 }
 

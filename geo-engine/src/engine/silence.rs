@@ -268,7 +268,7 @@ impl GeoEngine {
                 return Some((due_ms, name, step));
             }
             self.steps.0.pop_first();
-            if let Some(tracked) = self.devices.get_mut(&name)
+            if let Some(tracked) = self.devices.get_mut(&*name)
                 && tracked.noted_step_ms == Some(noted_ms)
             {
                 tracked.noted_step_ms = due.map(|(due_ms, _)| due_ms);
@@ -308,7 +308,7 @@ impl GeoEngine {
             .devices
             .iter()
             .filter(|(_, tracked)| has_changed(&tracked.device));
-        let names: Vec<Box<str>> = changed.map(|(name, _)| name.clone()).collect();
+        let names: Vec<Box<str>> = changed.map(|(name, _)| name.as_str().into()).collect();
         names.iter().for_each(|name| self.note_step(name));
     }
 

@@ -1,6 +1,6 @@
 //! Counts publishes by the device that their fixes belong to.
 
-use std::collections::HashMap;
+use ahash::HashMap;
 
 /// For each device, by its key, the number of its publishes.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ use meridian_geo_engine::QuietZone;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
-use meridian_shard::{Reply, log};
+use meridian_shard::{PREFETCHED_MAX, Reply, log};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -311,7 +311,14 @@ impl Tracking {
         // one is sent again.
         let mut refused: BTreeSet<String> = BTreeSet::new();
         let (mut moves, mut elsewhere) = (BTreeMap::new(), BTreeSet::new());
-        for (item, publisher) in items {
+        let mut items = items.into_iter();
+        loop {
+            if waiting.len() % PREFETCHED_MAX == 0 {
+                self.prefetch(shard, items.as_slice());
+            }
+            let Some((item, publisher)) = items.next() else {
+                break;
+            };
             self.wait_for_hold(shard, &item).await;
             let is_refused = |(region, device): (&str, &str)| {
                 refused.contains(&*self.device_key(region, device))
@@ -357,6 +364,17 @@ impl Tracking {
             waiting.push(Ok(Some(answer)));
         }
         outcomes(waiting).await
+    }
+
+    /// Reads the device states for the first `items` together, so that the cache misses overlap.
+    fn prefetch(&self, shard: &Shard, items: &[(FixesItem, Option<Publisher>)]) {
+        let first = items.iter().take(PREFETCHED_MAX);
+        let inputs = first.filter_map(|(item, _)| self.geo.input(&item.message.topic));
+        let keys = Vec::from_iter(inputs.map(|(region, device)| self.device_key(region, device)));
+        let keys = Vec::from_iter(keys.iter().map(|key| &**key));
+        if let Some(state) = shard.replica() {
+            state.prefetch_for_admission(&keys);
+        }
     }
 
     /// Whether `item` must follow its device: it presumes the device here by mistake, or an earlier

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ahash::HashMap;
+use compact_str::CompactString;
 
 use super::point::TrackPoint;
 use super::reader::overlaps;
@@ -96,7 +97,7 @@ fn size_of_box(extent: log::Extent) -> (i64, i64) {
 pub(crate) struct OpenBoxes {
     boxes: Vec<(Arc<str>, (i64, log::Extent))>,
     /// By device: its index in `boxes`.
-    indexes: HashMap<Arc<str>, usize>,
+    indexes: HashMap<CompactString, usize>,
 }
 
 impl OpenBoxes {
@@ -105,15 +106,14 @@ impl OpenBoxes {
         match (self.indexes.get(device).copied(), open) {
             (Some(at), Some(open)) => self.boxes[at].1 = open,
             (None, Some(open)) => {
-                let device: Arc<str> = device.into();
-                self.indexes.insert(Arc::clone(&device), self.boxes.len());
-                self.boxes.push((device, open));
+                self.indexes.insert(device.into(), self.boxes.len());
+                self.boxes.push((device.into(), open));
             }
             (Some(at), None) => {
                 self.indexes.remove(device);
                 self.boxes.swap_remove(at);
                 if let Some((moved, _)) = self.boxes.get(at) {
-                    self.indexes.insert(Arc::clone(moved), at);
+                    self.indexes.insert((**moved).into(), at);
                 }
             }
             (None, None) => {}
@@ -122,10 +122,7 @@ impl OpenBoxes {
 
     /// See [`meridian_geo_engine::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, devices: &[&str]) {
-        for at in devices
-            .iter()
-            .filter_map(|device| self.indexes.get(*device))
-        {
+        for at in Vec::from_iter(devices.iter().filter_map(|key| self.indexes.get(*key))) {
             std::hint::black_box(self.boxes[*at].1);
         }
     }

@@ -5,12 +5,21 @@ use crate::device_keys::DeviceKeys;
 use crate::device_topics::position_topic;
 use crate::log::{self, command::Body};
 
-/// Commands whose states are read together. Those of many more would not stay in the cache.
-pub(super) const PREFETCHED_MAX: usize = 64;
+/// Commands whose states are read together. The processor waits for about so many reads at once,
+/// and the states of more would leave its cache again before their turn.
+pub const PREFETCHED_MAX: usize = 16;
 /// With fewer fixes, the reads cost more than they save.
 const PREFETCHED_MIN: usize = 4;
 
 impl ShardState {
+    /// Reads the states that the admission needs for fixes of the devices with these keys, of which
+    /// there should be at most [`PREFETCHED_MAX`]. Changes nothing.
+    pub fn prefetch_for_admission(&self, keys: &[&str]) {
+        if keys.len() >= PREFETCHED_MIN {
+            self.engine.prefetch_for_admission(keys);
+        }
+    }
+
     /// Reads the states for the first of `commands`. Changes nothing.
     pub(super) fn prefetch(&self, commands: &[log::Command]) {
         let first = commands.iter().take(PREFETCHED_MAX);
