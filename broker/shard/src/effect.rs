@@ -18,6 +18,8 @@ pub enum Effect {
         offset: Offset,
         /// The record.
         event: Arc<log::Event>,
+        /// The same, encoded.
+        record: Vec<u8>,
     },
     /// The content of an event was erased. Its offset now holds an empty record.
     Erased {

@@ -47,10 +47,12 @@ impl EventLog {
             at_ms,
             body: Some(body),
         };
-        writes.append_event(offset, &event.encode_to_vec());
+        let record = event.encode_to_vec();
+        writes.append_event(offset, &record);
         effects.push(Effect::Event {
             offset: Offset(offset),
             event: Arc::new(event),
+            record,
         });
     }
 

@@ -188,7 +188,7 @@ proptest! {
         let mut next = 0;
         for entry in &entries {
             for effect in replica.apply(entry).1 {
-                let Effect::Event { offset, event } = effect else { continue };
+                let Effect::Event { offset, event, .. } = effect else { continue };
                 prop_assert_eq!(offset.0, next);
                 next += 1;
                 if let Some(log::event::Body::Alert(alert)) = &event.body {

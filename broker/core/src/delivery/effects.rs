@@ -62,11 +62,7 @@ impl EffectSink for ShardEffects {
         if effects.iter().any(may_subscribe) {
             self.know_subscriptions();
         }
-        self.tail
-            .push(effects.into_iter().filter_map(|effect| match effect {
-                Effect::Event { offset, event } => Some((offset, event)),
-                _ => None,
-            }));
+        self.tail.push_applied(&effects);
     }
 
     fn restored(&self) {
@@ -256,7 +252,7 @@ impl ShardEffects {
 
     fn act(&self, effect: &Effect) {
         match effect {
-            Effect::Event { offset, event } => {
+            Effect::Event { offset, event, .. } => {
                 if self.leading.leads() {
                     self.count(event);
                 }

@@ -5,14 +5,16 @@
 //! Each reader keeps its own offset. A reader that falls behind the tail reads the event log on
 //! disk.
 
-use std::collections::{BTreeMap, VecDeque};
+mod kept;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use kept::{KeptEvents, NewEvent};
 use meridian_proto::NodeId;
-use meridian_shard::{Offset, log};
+use meridian_shard::{Effect, Offset, log};
 use parking_lot::Mutex;
-use prost::Message as _;
 use tokio::sync::{oneshot, watch};
 
 use super::selection::EventSelection;
@@ -58,19 +60,9 @@ pub struct EventTail {
 
 #[derive(Debug, Default)]
 struct TailEvents {
-    events: VecDeque<(Offset, Arc<log::Event>)>,
-    bytes: usize,
+    kept: KeptEvents,
     /// The waits of other nodes. Each ends when its sender is dropped.
     waits: BTreeMap<NodeId, (EventSelection, Offset, oneshot::Sender<()>)>,
-}
-
-impl TailEvents {
-    /// Ends the waits for the last `count` events.
-    fn end_waits(&mut self, count: usize, head: Offset) {
-        let new = self.events.iter().rev().take(count);
-        let new = EventSelection::of_events(new.map(|(_, event)| &**event));
-        (self.waits).retain(|_, (wanted, goal, _)| head < *goal && !wanted.overlaps(new));
-    }
 }
 
 impl EventTail {
@@ -97,43 +89,50 @@ impl EventTail {
     /// Drops all events. The log now ends at `head`, and its events are on disk.
     pub fn restart_at(&self, head: Offset) {
         {
-            let mut kept = self.events.lock();
-            kept.events.clear();
-            kept.waits.clear();
-            self.memory.change(std::mem::take(&mut kept.bytes), 0);
+            let mut tail = self.events.lock();
+            tail.waits.clear();
+            self.memory
+                .change(std::mem::take(&mut tail.kept).bytes(), 0);
         }
         self.start_at(head);
     }
 
     /// Adds events in the order of their offsets.
     pub fn push(&self, new: impl Iterator<Item = (Offset, Arc<log::Event>)>) {
-        let mut kept = self.events.lock();
-        let (before, count, mut head) = (kept.bytes, kept.events.len(), None);
-        for (offset, event) in new {
-            kept.bytes += size(&event);
-            kept.events.push_back((offset, event));
-            head = Some(offset.next());
+        let new = Vec::from_iter(new);
+        self.add(new.iter().map(|(offset, event)| (*offset, event, None)));
+    }
+
+    /// Adds the events among the effects of `apply`.
+    pub fn push_applied(&self, effects: &[Effect]) {
+        self.add(effects.iter().filter_map(|effect| match effect {
+            Effect::Event {
+                offset,
+                event,
+                record,
+            } => Some((*offset, event, Some(&record[..]))),
+            _ => None,
+        }));
+    }
+
+    fn add<'a>(&self, new: impl DoubleEndedIterator<Item = NewEvent<'a>> + Clone) {
+        let Some(head) = new.clone().next_back().map(|(offset, ..)| offset.next()) else {
+            return;
+        };
+        let mut tail = self.events.lock();
+        if !tail.waits.is_empty() {
+            let new = EventSelection::of_events(new.clone().map(|(_, event, _)| &**event));
+            (tail.waits).retain(|_, (wanted, goal, _)| head < *goal && !wanted.overlaps(new));
         }
-        if let Some(head) = head.filter(|_| !kept.waits.is_empty()) {
-            let count = kept.events.len() - count;
-            kept.end_waits(count, head);
-        }
+        let before = tail.kept.bytes();
         let bytes_max = self.memory.bytes_max(before);
-        while kept.events.len() > EVENTS_MAX || kept.bytes > bytes_max {
-            let Some((_, event)) = kept.events.pop_front() else {
-                break;
-            };
-            kept.bytes -= size(&event);
+        for event in new {
+            tail.kept.push(event);
+            tail.kept.shrink_to(EVENTS_MAX, bytes_max);
         }
-        self.memory.change(before, kept.bytes);
-        drop(kept);
-        if let Some(head) = head {
-            self.head.send_if_modified(|old| {
-                let newer = head > *old;
-                *old = head.max(*old);
-                newer
-            });
-        }
+        self.memory.change(before, tail.kept.bytes());
+        drop(tail);
+        self.start_at(head);
     }
 
     /// Returns a future that is ready when a `wanted` event is added, when the log reaches `goal`,
@@ -152,48 +151,38 @@ impl EventTail {
 
     /// Drops the events below `offset`.
     pub fn drop_below(&self, offset: Offset) {
-        let mut kept = self.events.lock();
-        let count = kept.events.partition_point(|(known, _)| *known < offset);
-        let dropped = kept.events.drain(..count);
-        let bytes: usize = dropped.map(|(_, event)| size(&event)).sum();
-        kept.bytes -= bytes;
-        self.memory.change(bytes, 0);
+        self.change(|kept| kept.drop_below(offset));
     }
 
     /// Empties an event that was emptied in the log.
     pub fn erase(&self, offset: Offset) {
-        let mut kept = self.events.lock();
-        let place = kept
-            .events
-            .binary_search_by_key(&offset, |(known, _)| *known);
-        if let Some((_, event)) = place.ok().and_then(|at| kept.events.get_mut(at)) {
-            let (at_ms, before) = (event.at_ms, size(event));
-            *event = Arc::new(log::Event { at_ms, body: None });
-            let after = size(event);
-            kept.bytes = kept.bytes + after - before;
-            self.memory.change(before, after);
-        }
+        self.change(|kept| kept.erase(offset));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut KeptEvents)) {
+        let kept = &mut self.events.lock().kept;
+        let before = kept.bytes();
+        change(kept);
+        self.memory.change(before, kept.bytes());
     }
 
     /// Returns up to `max` events from offset `from`; `None` if the tail no longer has the first of
     /// them.
     #[must_use]
     pub fn read(&self, from: Offset, max: usize) -> Option<Vec<(Offset, Arc<log::Event>)>> {
-        let kept = self.events.lock();
-        let first = kept
-            .events
-            .front()
-            .map_or(*self.head.borrow(), |(offset, _)| *offset);
-        let skip = usize::try_from(from.0.checked_sub(first.0)?).ok()?;
-        Some(kept.events.iter().skip(skip).take(max).cloned().collect())
+        let copied = {
+            let kept = &mut self.events.lock().kept;
+            let first = kept.first().unwrap_or_else(|| self.head());
+            let skip = usize::try_from(from.0.checked_sub(first.0)?).ok()?;
+            kept.copy(skip, max)
+        };
+        Some(copied.decode())
     }
 
     /// The event at `offset`, if the tail has it.
     pub(super) fn get(&self, offset: Offset) -> Option<Arc<log::Event>> {
-        let kept = self.events.lock();
-        let at = offset.0.checked_sub(kept.events.front()?.0.0)?;
-        let (found, event) = kept.events.get(usize::try_from(at).ok()?)?;
-        (*found == offset).then(|| Arc::clone(event))
+        let (found, event) = self.read(offset, 1)?.pop()?;
+        (found == offset).then_some(event)
     }
 
     /// The offset that the next event will have.
@@ -206,15 +195,6 @@ impl EventTail {
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Offset> {
         self.head.subscribe()
-    }
-}
-
-fn size(event: &log::Event) -> usize {
-    64 + match &event.body {
-        Some(log::event::Body::Message(message)) => message.encoded_len(),
-        Some(log::event::Body::Returned(queued)) => queued.encoded_len(),
-        Some(_) => 400,
-        None => 0,
     }
 }
 
@@ -282,7 +262,10 @@ mod tests {
             tail.push((0..200).map(|offset| (Offset(offset), Arc::clone(&event))));
             assert!(tail.read(Offset(190), 10).is_some());
         }
-        let bytes: usize = tails.iter().map(|tail| tail.events.lock().bytes).sum();
+        let bytes: usize = tails
+            .iter()
+            .map(|tail| tail.events.lock().kept.bytes())
+            .sum();
         assert_eq!(memory.bytes.load(Ordering::Relaxed), bytes);
         assert!(bytes <= 2 * ALL_BYTES_MAX, "{bytes}");
     }

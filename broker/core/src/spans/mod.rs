@@ -148,7 +148,7 @@ pub(crate) fn applied(begun: Instant, shard: &str, effects: &[Effect]) {
     let Some(spans) = SPANS.get() else { return };
     let mut current: Option<(PublicationTrace, i64)> = None;
     for effect in effects {
-        let Effect::Event { offset, event } = effect else {
+        let Effect::Event { offset, event, .. } = effect else {
             continue;
         };
         let received_ms = match &event.body {

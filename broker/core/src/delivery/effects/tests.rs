@@ -318,6 +318,7 @@ fn a_live_subscriber_is_disconnected_when_what_came_before_the_region_moved_woul
     let event = || Effect::Event {
         offset: Offset(0),
         event: Arc::new(log::Event::default()),
+        record: Vec::new(),
     };
     for lags in [true, false] {
         let effects = effects();
