@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use meridian_mqtt::packet::{Packet, PacketId, QoS};
+use meridian_shard::Offset;
+use meridian_shard::log::event::Body;
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::layout::THREE_NODES;
 use meridian_simulation::sim::{CLIENTS, Clock, EPOCH_MS, MS, Nanos, SECOND, Sim, SimRuntime};
@@ -18,9 +20,13 @@ struct Observations {
     sent: usize,
     /// For each PUBACK, its time and its delay.
     acknowledged: Vec<(Nanos, Nanos)>,
+    /// The PUBACKs that have come at the same time as the one before on their connection.
+    acknowledged_together: usize,
     ended_connections: usize,
     /// The trackers send this often; never if it is `None`.
     interval: Option<Nanos>,
+    /// The earlier positions that a tracker sends in the same write as its present one.
+    stored: u16,
 }
 
 struct Fleet {
@@ -92,6 +98,7 @@ async fn track(
     let opened = Client::open(&environment, node, connect_packet(&name, true, 0, None)).await;
     let (mut client, _) = opened.expect("the node serves");
     let (topic, mut waiting, mut id) = (format!("gps/eu/{name}/position"), VecDeque::new(), 0);
+    let mut last_answer = None;
     loop {
         let received = client.receive(due).await;
         let (mut seen, now) = (seen.lock(), environment.cluster.sim.now());
@@ -99,22 +106,23 @@ async fn track(
             (Received::Packet(Packet::PubAck(ack)), _) if !ack.reason.is_error() => {
                 let sent = waiting.pop_front().expect("a position was sent");
                 seen.acknowledged.push((now, now - sent));
+                let before = last_answer.replace(now);
+                seen.acknowledged_together += usize::from(before.is_some_and(|at| now - at < MS));
             }
             (Received::Nothing, Some(interval)) => {
-                id += 1;
-                let (ts, lat) = (EPOCH_MS + (now / MS) as i64, 50.0 + f64::from(id) / 1000.0);
-                let fix = format!(r#"{{"ts":{ts},"lat":{lat:.3},"lon":25}}"#);
-                let id = PacketId::new(id);
-                client.send(&publish_packet(
-                    &topic,
-                    &fix,
-                    QoS::AtLeastOnce,
-                    false,
-                    id,
-                    false,
-                ));
-                waiting.push_back(now);
-                seen.sent += 1;
+                let count = seen.stored + 1;
+                let position = |age: u16| {
+                    id += 1;
+                    let at = now - interval * Nanos::from(age) / Nanos::from(count);
+                    let ts = EPOCH_MS + (at / MS) as i64;
+                    let lat = 50.0 + f64::from(id) / 1000.0;
+                    let fix = format!(r#"{{"ts":{ts},"lat":{lat:.3},"lon":25}}"#);
+                    waiting.push_back(now);
+                    let id = PacketId::new(id);
+                    publish_packet(&topic, &fix, QoS::AtLeastOnce, false, id, false)
+                };
+                client.send_together(&Vec::from_iter((0..count).rev().map(position)));
+                seen.sent += usize::from(count);
                 due += interval;
             }
             (Received::Nothing, None) => due += 3600 * SECOND,
@@ -200,4 +208,38 @@ fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
     assert!(fleet.run(SECOND).iter().all(|delay| *delay < 100 * MS));
     assert_eq!(fleet.entries_and_terms().1, terms);
     fleet.end(SECOND);
+}
+
+#[test]
+fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    // 800 positions a second, at the node that leads no shard.
+    let fleet = Fleet::start(&sim, 400, &THREE_NODES[2..], 2 * SECOND);
+    let cluster = &fleet.environment.cluster;
+    for node in THREE_NODES {
+        cluster.disks.slow(*node, 600 * MS);
+    }
+    fleet.seen.lock().stored = 3;
+    fleet.run(7 * SECOND);
+    let before = fleet.seen.lock().acknowledged_together;
+    let answers = fleet.run(3 * SECOND).len();
+    let together = fleet.seen.lock().acknowledged_together - before;
+    assert!(answers > 300, "{answers}");
+    assert!(10 * together > 7 * answers, "{together} of {answers}");
+    // Each device has positions that wait for room by now.
+    let node = cluster.node(THREE_NODES[2]).expect("it serves");
+    let events =
+        (node.shards.iter()).flat_map(|shard| shard.events(Offset(0), usize::MAX).unwrap());
+    let logged = events.filter(|(_, event)| matches!(event.body, Some(Body::Message(_))));
+    let (logged, acknowledged) = (logged.count(), fleet.seen.lock().acknowledged.len());
+    assert!(
+        (acknowledged..acknowledged + 300).contains(&logged),
+        "{acknowledged} of {logged}"
+    );
+    drop(node);
+    for node in THREE_NODES {
+        cluster.disks.slow(*node, 0);
+    }
+    fleet.end(3 * SECOND);
 }

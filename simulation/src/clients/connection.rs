@@ -99,9 +99,15 @@ impl Client {
 
     /// Sends a packet.
     pub fn send(&mut self, packet: &Packet) {
-        self.session
-            .send(packet)
-            .expect("clients send valid packets");
+        self.send_together(std::slice::from_ref(packet));
+    }
+
+    /// Sends packets in one write. A simulated read has the bytes of at most one write.
+    pub fn send_together(&mut self, packets: &[Packet]) {
+        for packet in packets {
+            let sent = self.session.send(packet);
+            sent.expect("clients send valid packets");
+        }
         let bytes = self.session.output.split();
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         // The stream accepts all bytes at once.

@@ -187,6 +187,21 @@ impl MailboxState {
             oldest_ms: self.oldest_ms.take(),
         }
     }
+
+    fn poll_take(
+        &mut self,
+        into: &mut VecDeque<Mail>,
+        context: &mut Context<'_>,
+    ) -> Poll<TakenMail> {
+        if self.mail.is_empty() && !self.queue_grew {
+            match &mut self.waker {
+                Some(waker) => waker.clone_from(context.waker()),
+                none => *none = Some(context.waker().clone()),
+            }
+            return Poll::Pending;
+        }
+        Poll::Ready(self.take(into))
+    }
 }
 
 /// The result of [`SessionHandle::poll_take`].
@@ -568,11 +583,12 @@ impl SessionHandle {
 
     /// Like [`SessionHandle::poll_take`], for a connection that has packets left to read. Takes
     /// nothing if there is mail that may end the connection: a packet may be a DISCONNECT.
-    pub fn take_between_packets(
+    pub fn poll_take_between_packets(
         &self,
         connection: ConnectionId,
         into: &mut VecDeque<Mail>,
-    ) -> Option<TakenMail> {
+        context: &mut Context<'_>,
+    ) -> Poll<TakenMail> {
         let mut inner = self.inner.lock();
         let may_end = |mail: &Mail| {
             matches!(
@@ -580,9 +596,10 @@ impl SessionHandle {
                 Mail::End(_) | Mail::Unavailable(_) | Mail::Successor(_)
             )
         };
-        let has_mail = !inner.mail.is_empty() || inner.queue_grew;
-        let is_own = inner.connection == Some(connection);
-        (is_own && has_mail && !inner.mail.iter().any(may_end)).then(|| inner.take(into))
+        if inner.connection != Some(connection) || inner.mail.iter().any(may_end) {
+            return Poll::Pending;
+        }
+        inner.poll_take(into, context)
     }
 
     /// Moves all mail into `into`, which is empty; pending while there is none.
@@ -596,14 +613,7 @@ impl SessionHandle {
         if inner.connection != Some(connection) {
             return Poll::Ready(TakenMail::Overtaken);
         }
-        if inner.mail.is_empty() && !inner.queue_grew {
-            match &mut inner.waker {
-                Some(waker) => waker.clone_from(context.waker()),
-                none => *none = Some(context.waker().clone()),
-            }
-            return Poll::Pending;
-        }
-        Poll::Ready(inner.take(into))
+        inner.poll_take(into, context)
     }
 
     /// Notes that a connection has taken the queue entries up to `seq`, and may send them.
@@ -634,8 +644,9 @@ mod tests {
         session.open(own, None);
         let take = |connection| {
             let mut mail = VecDeque::new();
-            let taken = session.take_between_packets(connection, &mut mail);
-            taken.map(|_| mail.len())
+            let context = &mut Context::from_waker(Waker::noop());
+            let taken = session.poll_take_between_packets(connection, &mut mail, context);
+            taken.is_ready().then_some(mail.len())
         };
         assert_eq!(take(own), None);
         session.notify(own, Mail::AreaChanged);

@@ -334,7 +334,7 @@ impl Shard {
     /// the command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
         let bytes = proposal.command.encoded_len();
-        match self.wait_for_room(&self.proposals, bytes).await {
+        match self.wait_for_room(&self.proposals, bytes, 0).await {
             Ok(Some(place)) => {
                 place.send(proposal);
                 true
@@ -355,11 +355,12 @@ impl Shard {
         &self,
         queue: &'a CommandQueue<T>,
         bytes: usize,
+        places: u8,
     ) -> Result<Option<QueueSlot<'a, T>>, runtime::TimedOut> {
-        if let Some(slot) = queue.try_reserve(bytes) {
+        if let Some(slot) = queue.try_reserve(bytes, places) {
             return Ok(Some(slot));
         }
-        let mut reserved = std::pin::pin!(queue.reserve(bytes));
+        let mut reserved = std::pin::pin!(queue.reserve(bytes, places));
         let mut left = QUEUE_TIMEOUT;
         while !left.is_zero() {
             if let Ok(slot) = runtime::timeout(left, &mut reserved).await {
@@ -401,7 +402,9 @@ impl Shard {
         // Copied, so that the waiting message does not keep the whole receive buffer alive.
         fixes.item.message = fixes.item.message.detach();
         let bytes = fixes.item.bytes();
-        match self.wait_for_room(&self.fixes, bytes).await {
+        // A publish that is redirected comes here again, and alone.
+        let places = std::mem::replace(&mut fixes.places, 1);
+        match self.wait_for_room(&self.fixes, bytes, places).await {
             Ok(Some(place)) => {
                 self.fixes_under_way.lock().add(&fixes.device);
                 self.fixes_submitted.fetch_add(1, Ordering::AcqRel);

@@ -4,12 +4,17 @@
 //!
 //! If the queue is full, the sender waits, and the broker reads nothing from that client meanwhile.
 //! An element that was taken out keeps its room until it is dropped.
+//!
+//! A queue may also have *places*. A sender can wait for several at once, and then add its next
+//! elements without waiting again. The first element holds all these places, so a sender that adds
+//! no more elements blocks no other one.
 
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::OptionFuture;
 use meridian_base::runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -18,6 +23,7 @@ pub(crate) struct CommandQueue<T> {
     sender: mpsc::Sender<Queued<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
+    places: Arc<Semaphore>,
     longest_wait_ms: AtomicU64,
 }
 
@@ -27,12 +33,14 @@ pub struct Queued<T> {
     /// When it was added.
     pub(crate) arrived: Instant,
     room: OwnedSemaphorePermit,
+    places: Option<OwnedSemaphorePermit>,
 }
 
 /// Reserved room for one element.
 pub(crate) struct QueueSlot<'a, T> {
     slot: mpsc::Permit<'a, Queued<T>>,
     room: OwnedSemaphorePermit,
+    places: Option<OwnedSemaphorePermit>,
 }
 
 /// Creates a queue with a limit for the number of elements and for their bytes.
@@ -45,8 +53,20 @@ pub(crate) fn queue<T>(
         sender,
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
+        places: Arc::new(Semaphore::new(0)),
         longest_wait_ms: AtomicU64::new(0),
     };
+    (queue, receiver)
+}
+
+/// Creates a queue with so many places. The receiver must call [`Queued::free_places`].
+pub(crate) fn queue_with_places<T>(
+    places: usize,
+    bytes_max: u32,
+) -> (CommandQueue<T>, mpsc::Receiver<Queued<T>>) {
+    // An element may come after the one that has held its place was taken out.
+    let (queue, receiver) = queue(2 * places, bytes_max);
+    queue.places.add_permits(places);
     (queue, receiver)
 }
 
@@ -61,7 +81,7 @@ impl<T> CommandQueue<T> {
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes)) else {
             return Err(element);
         };
-        match self.sender.try_send(Queued::new(element, room)) {
+        match self.sender.try_send(Queued::new(element, room, None)) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(queued)) => Err(queued.element),
             // The receiver closes only when the node stops. The waiter's channel closes with the
@@ -80,39 +100,50 @@ impl<T> CommandQueue<T> {
         Duration::from_millis(self.longest_wait_ms.swap(0, Ordering::Relaxed))
     }
 
-    /// Reserves room if there is some, and no sender waits for it.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<QueueSlot<'_, T>> {
+    /// Reserves room and places if there are enough, and no sender waits for them.
+    pub(crate) fn try_reserve(&self, bytes: usize, places: u8) -> Option<QueueSlot<'_, T>> {
+        let take = || Arc::clone(&self.places).try_acquire_many_owned(places.into());
+        let places = (places > 0).then(take).transpose().ok()?;
         let room = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes));
         let (room, slot) = (room.ok()?, self.sender.try_reserve().ok()?);
-        Some(QueueSlot { slot, room })
+        Some(QueueSlot { slot, room, places })
     }
 
-    /// Waits for room, in order of arrival. Returns `None` if the node stops.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Option<QueueSlot<'_, T>> {
+    /// Waits for room and places, in order of arrival. Returns `None` if the node stops.
+    pub(crate) async fn reserve(&self, bytes: usize, places: u8) -> Option<QueueSlot<'_, T>> {
         let begun = runtime::now();
+        let take = || Arc::clone(&self.places).acquire_many_owned(places.into());
+        let places = OptionFuture::from((places > 0).then(take)).await;
+        let places = places.transpose().ok()?;
         let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
         let room = room.await.ok()?;
         let slot = self.sender.reserve().await.ok()?;
         let waited_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX);
         self.longest_wait_ms.fetch_max(waited_ms, Ordering::Relaxed);
-        Some(QueueSlot { slot, room })
+        Some(QueueSlot { slot, room, places })
     }
 }
 
 impl<T> QueueSlot<'_, T> {
     /// Adds the element.
     pub(crate) fn send(self, element: T) {
-        self.slot.send(Queued::new(element, self.room));
+        self.slot.send(Queued::new(element, self.room, self.places));
     }
 }
 
 impl<T> Queued<T> {
-    fn new(element: T, room: OwnedSemaphorePermit) -> Self {
+    fn new(element: T, room: OwnedSemaphorePermit, places: Option<OwnedSemaphorePermit>) -> Self {
         Queued {
             element,
             arrived: runtime::now(),
             room,
+            places,
         }
+    }
+
+    /// Gives the places of this element to the next senders.
+    pub(crate) fn free_places(&mut self) {
+        self.places = None;
     }
 
     /// Creates an element that is in no queue and has waited since `arrived`.
@@ -151,7 +182,7 @@ mod tests {
         assert_eq!(queue.try_send('a', 600), Ok(()));
         assert_eq!(queue.try_send('b', 600), Err('b'));
         let mut context = Context::from_waker(Waker::noop());
-        let mut waits = pin!(queue.reserve(600));
+        let mut waits = pin!(queue.reserve(600, 0));
         assert!(waits.as_mut().poll(&mut context).is_pending());
         assert_eq!(queue.try_send('c', 500), Err('c'), "others wait behind it");
         let first = receiver.try_recv().unwrap();
@@ -166,6 +197,25 @@ mod tests {
         };
         place.send('b');
         assert_eq!(*receiver.try_recv().unwrap(), 'b');
+    }
+
+    #[test]
+    fn a_sender_with_several_places_adds_its_next_items_ahead_of_those_that_wait() {
+        let (queue, mut receiver) = queue_with_places(3, 1000);
+        queue.try_reserve(1, 2).unwrap().send("a1");
+        let mut context = Context::from_waker(Waker::noop());
+        let mut waits = pin!(queue.reserve(1, 2));
+        assert!(waits.as_mut().poll(&mut context).is_pending());
+        assert!(queue.try_reserve(1, 1).is_none(), "others wait behind it");
+        queue.try_reserve(1, 0).unwrap().send("a2");
+        let mut first = receiver.try_recv().unwrap();
+        first.free_places();
+        let Poll::Ready(Some(slot)) = waits.as_mut().poll(&mut context) else {
+            panic!("there are places")
+        };
+        slot.send("b1");
+        let rest = [(); 2].map(|()| *receiver.try_recv().unwrap());
+        assert_eq!((*first, rest), ("a1", ["a2", "b1"]));
     }
 
     #[test]

@@ -118,6 +118,7 @@ async fn receive(
         let may_wait = |publish: &Queued<Box<FixesPublish>>| publish.waits_for_tick();
         gather(queue, &mut received, (due, count_max), may_wait).await;
     }
+    received.iter_mut().for_each(Queued::free_places);
     received
 }
 

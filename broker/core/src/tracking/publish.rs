@@ -43,6 +43,7 @@ impl Tracking {
             device,
             item,
             round: None,
+            places: 1,
             waiter: FixesWaiter::Reply(sender),
         });
         if is_direct {

@@ -333,6 +333,7 @@ fn as_fixes(
         device,
         item,
         round: None,
+        places: 1,
         waiter,
     }))
 }

@@ -11,7 +11,7 @@
 //! | `packets` | the stream and its buffers |
 //! | `read_limits`, `tick_reads`, `events` | the reasons not to read, and to wake up |
 //! | `rights`, `link` | the identity of the client, and its place in the broker |
-//! | `publish`, `releases`, `devices` | publications of the client |
+//! | `publish`, `burst`, `releases`, `devices` | publications of the client |
 //! | `subscribe`, `retained`, `areas` | retained messages and areas of its subscriptions |
 //! | `since`, `replays` | past events for its subscriptions |
 //! | `queue`, `groups` | messages for the client that wait for an acknowledgement |
@@ -20,6 +20,7 @@
 
 mod alarm;
 mod areas;
+mod burst;
 mod closing;
 mod commands;
 mod connect;
@@ -78,6 +79,7 @@ use meridian_auth::peer::ClientOrigin;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
+use meridian_core::router::ShardMap;
 use meridian_core::session::{Mail, TakenMail};
 use meridian_mqtt::codec::CodecError;
 use meridian_mqtt::packet::{Packet, Publish};
@@ -86,13 +88,13 @@ use meridian_mqtt::session::{Output, Session};
 use meridian_mqtt::topic::TopicName;
 use pace::PacketCounts;
 use packets::PacketStream;
-use publish::Publishing;
+use publish::{Later, Publishing, submit_by};
 use read_limits::ReadLimits;
 pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
 use rights::ClientContext;
 use scope::count_dropped;
 pub use stream::ClientStream;
-use submission::submit;
+use submission::{ShardSubmission, submit};
 use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
 pub use trial::{TrialRefusal, try_access};
 
@@ -345,14 +347,9 @@ impl<S: ClientStream> Connection<S> {
                 self.receive_acknowledgements(&mut counts);
             }
             if self.act().await
-                && !self.packets.is_full()
-                && let Some(link) = self.conversation.link()
-                && let Some(TakenMail::Mail {
-                    queue_grew,
-                    oldest_ms,
-                }) = (link.handle).take_between_packets(link.connection, &mut self.wakeups.mail)
+                && let Poll::Ready(mail) = poll_fn(|it| Poll::Ready(self.poll_mail(it))).await
             {
-                Box::pin(self.send_meanwhile(queue_grew, oldest_ms)).await;
+                Box::pin(self.send_meanwhile(mail)).await;
             }
         }
         if self.packets.input.is_empty() {
@@ -363,9 +360,48 @@ impl<S: ClientStream> Connection<S> {
         counts
     }
 
-    /// Sends the answers and messages that have come while a publish waited for its shard. Under
+    /// Takes the mail that may be handled between two packets of the client.
+    fn poll_mail(&mut self, context: &mut Context<'_>) -> Poll<TakenMail> {
+        match self.conversation.link() {
+            Some(link) if !self.packets.is_full() => {
+                let mail = &mut self.wakeups.mail;
+                (link.handle).poll_take_between_packets(link.connection, mail, context)
+            }
+            _ => Poll::Pending,
+        }
+    }
+
+    /// Submits a publish that was routed by `map`, and answers the earlier ones while it waits for
+    /// room. Under overload, that wait takes seconds.
+    async fn submit_and_answer(&mut self, map: Arc<ShardMap>, submission: ShardSubmission) {
+        let broker = Arc::clone(&self.conversation.broker);
+        let mut submitted = std::pin::pin!(submit_by(&broker, map, submission));
+        loop {
+            let mail = tokio::select! {
+                biased;
+                () = &mut submitted => return,
+                mail = poll_fn(|context| self.poll_mail(context)) => mail,
+            };
+            // The mail may lead to a command that needs the room which the publish has been given.
+            let mut sent = Box::pin(self.send_meanwhile(mail));
+            tokio::select! {
+                biased;
+                () = &mut sent => {}
+                () = &mut submitted => return sent.await,
+            }
+        }
+    }
+
+    /// Sends the answers and messages that come while publishes wait for their shards. Under
     /// overload the next publish is always there, so the loop would never come to the mail.
-    async fn send_meanwhile(&mut self, queue_grew: bool, oldest_ms: Option<i64>) {
+    async fn send_meanwhile(&mut self, mail: TakenMail) {
+        let TakenMail::Mail {
+            queue_grew,
+            oldest_ms,
+        } = mail
+        else {
+            return;
+        };
         if self.renew_rights() {
             self.act().await;
         }
@@ -567,21 +603,32 @@ impl<S: ClientStream> Connection<S> {
         None
     }
 
-    fn publish(&mut self, publish: Publish) -> Option<PendingWork<'_>> {
+    fn publishing(&mut self) -> Option<Publishing<'_>> {
         let (scope, parts) = self.conversation.parts()?;
-        let is_feed = |topic: &TopicName| scope.broker.tracking.geo.is_feed(topic);
-        let is_feed = publish.topic.as_ref().is_some_and(is_feed);
-        let mut publishing = Publishing {
+        Some(Publishing {
             scope,
             publications: &mut parts.publications,
             rates: &mut self.limits.rates,
-        };
+        })
+    }
+
+    fn publish(&mut self, publish: Publish) -> Option<PendingWork<'_>> {
+        let is_feed = |topic: &TopicName| self.conversation.broker.tracking.geo.is_feed(topic);
+        let is_feed = publish.topic.as_ref().is_some_and(is_feed);
+        let unread_bytes = self.packets.input.len();
+        let mut publishing = self.publishing()?;
+        publishing.publications.burst.expect(&publish, unread_bytes);
         let may_repeat = publishing.may_repeat(&publish);
         if is_feed || may_repeat {
+            let publishing = self.publishing()?;
             return Some(Box::pin(feed::publish(publishing, publish, may_repeat)));
         }
-        let later = publishing.try_publish(publish)?;
-        Some(Box::pin(publishing.publish_later(later)))
+        Some(match publishing.try_publish(publish)? {
+            Later::Full(map, submission) if submission.waits_only_for_room() => {
+                Box::pin(self.submit_and_answer(map, submission))
+            }
+            later => Box::pin(self.publishing()?.publish_later(later)),
+        })
     }
 }
 

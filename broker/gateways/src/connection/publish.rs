@@ -22,6 +22,7 @@ use meridian_mqtt::session::{Matched, Session};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log;
 
+use super::burst::PublishBurst;
 use super::crossing::PublishedDevice;
 use super::devices::{ConnectionDevices, carrier};
 use super::frequency::PublishFrequency;
@@ -48,6 +49,7 @@ pub(super) struct ClientPublications {
     pub(super) awaited: Vec<PacketId>,
     retained: Option<Box<RetainedTopics>>,
     frequency: PublishFrequency,
+    pub(super) burst: PublishBurst,
 }
 
 impl ClientPublications {
@@ -465,7 +467,9 @@ impl Publishing<'_> {
                 && (self.scope.broker.is_alone || !shard.has_backlog());
             if device.crossing.is_some() || device.presumes_home || !is_direct {
                 let waiter = fixes_waiter(link, id);
-                return Some(ShardSubmission::of_fixes(index, device, item, waiter));
+                let mut submission = ShardSubmission::of_fixes(index, device, item, waiter);
+                submission.join(&mut self.publications.burst);
+                return Some(submission);
             }
             let sender = id.map(|_| (&*link.handle, link.connection));
             let Some(to_log) = self.scope.broker.tracking.judge(index, item, sender) else {
@@ -562,7 +566,7 @@ fn lookup<'a>(scope: &SessionScope<'a>, publication: &'a Publication) -> Lookup<
 }
 
 /// Submits a publication that was routed by `map`. Parts of a large message are routed again.
-async fn submit_by(broker: &Broker, map: Arc<ShardMap>, submission: ShardSubmission) {
+pub(super) async fn submit_by(broker: &Broker, map: Arc<ShardMap>, submission: ShardSubmission) {
     let map = (!submission.may_need_parts()).then_some(map);
     submit(broker, Some(submission)).await;
     drop(map);

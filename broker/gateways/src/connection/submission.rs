@@ -5,6 +5,7 @@ use meridian_core::router::ShardIndex;
 use meridian_core::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal};
 use meridian_core::tracking::may_need_parts;
 
+use super::burst::PublishBurst;
 use super::crossing::{Crossing, PublishedDevice};
 
 /// Something to be written to a shard's log.
@@ -28,6 +29,7 @@ impl ShardSubmission {
             device: device.key,
             item,
             round: None,
+            places: 1,
             waiter,
         });
         let Some((region, before)) = device.crossing else {
@@ -47,6 +49,20 @@ impl ShardSubmission {
             ShardSubmission::Command(..) => false,
             ShardSubmission::Fixes(_, fixes) => may_need_parts(&fixes.item.message),
             ShardSubmission::Crossing(_, crossing) => may_need_parts(&crossing.fixes.item.message),
+        }
+    }
+
+    /// Whether it needs nothing but room in a queue of its shard.
+    pub(super) fn waits_only_for_room(&self) -> bool {
+        !matches!(self, ShardSubmission::Crossing(..)) && !self.may_need_parts()
+    }
+
+    /// Lets fixes begin or continue a burst of their connection.
+    pub(super) fn join(&mut self, burst: &mut PublishBurst) {
+        if self.waits_only_for_room()
+            && let ShardSubmission::Fixes(shard, fixes) = self
+        {
+            fixes.places = burst.take_places(*shard);
         }
     }
 
