@@ -39,11 +39,13 @@ pub enum Limit {
     PublishRate,
     /// Memory of the process.
     Memory,
+    /// New connections of a node that is overloaded.
+    Overload,
 }
 
 impl Limit {
     /// All limits.
-    pub const ALL: [Limit; 12] = [
+    pub const ALL: [Limit; 13] = [
         Limit::Connections,
         Limit::AddressConnections,
         Limit::AddressRate,
@@ -56,6 +58,7 @@ impl Limit {
         Limit::ReceiveMaximum,
         Limit::PublishRate,
         Limit::Memory,
+        Limit::Overload,
     ];
 
     /// The value of `meridian_limit_refusals_total{limit}`: the key in `[limits]`, if there is one.
@@ -74,6 +77,7 @@ impl Limit {
             Limit::ReceiveMaximum => "receive_maximum",
             Limit::PublishRate => "publish_rate",
             Limit::Memory => "max_memory",
+            Limit::Overload => "overload",
         }
     }
 
@@ -111,6 +115,10 @@ impl Limit {
                  limits allows"
             }
             Limit::Memory => "refused, because the node uses more memory than limits.max_memory",
+            Limit::Overload => {
+                "connection refused: the node is overloaded; meridian cluster status has the cause \
+                 and the remedy"
+            }
         }
     }
 

@@ -46,6 +46,8 @@ pub enum LimitReached {
     Address,
     /// The address connects too fast.
     AddressRate,
+    /// The node is overloaded, and new connections have piled up.
+    Overload,
 }
 
 impl LimitReached {
@@ -56,6 +58,7 @@ impl LimitReached {
             LimitReached::Total => "full",
             LimitReached::Address => "address_full",
             LimitReached::AddressRate => "address_too_fast",
+            LimitReached::Overload => "overloaded",
         }
     }
 
@@ -66,6 +69,7 @@ impl LimitReached {
             LimitReached::Total => Limit::Connections,
             LimitReached::Address => Limit::AddressConnections,
             LimitReached::AddressRate => Limit::AddressRate,
+            LimitReached::Overload => Limit::Overload,
         }
     }
 }

@@ -6,6 +6,7 @@
 //! not finish its handshake therefore keeps no other client out, and delays neither other clients
 //! nor the shutdown.
 
+mod accept_queue;
 mod connection_slots;
 mod datagrams;
 mod handshakes;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use accept_queue::{AcceptQueue, BACKLOG, give_way};
 use connection_slots::ConnectionSlot;
 pub use connection_slots::{AddressLimits, ConnectionLimits, ConnectionSlots, LimitReached};
 use handshakes::Handshakes;
@@ -42,13 +44,9 @@ use crate::ingest::{self, Ingest};
 
 /// Time limit from the accepted socket to the beginning of MQTT. See [`handshake_deadline`].
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections that the kernel queues until they are accepted.
-const BACKLOG: u32 = 4096;
 /// Pause after the kernel has refused to accept a connection, for example because no descriptor is
 /// free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Pause after each new connection while the node is overloaded.
-const OVERLOAD_ACCEPT_DELAY: Duration = Duration::from_millis(10);
 /// Silence after which the kernel probes the peer. Clients may have no keep alive, and a dead peer
 /// must not hold its connection all the same.
 const PROBE_DELAY: Duration = Duration::from_secs(60);
@@ -122,10 +120,10 @@ impl Acceptor {
     fn reply_rejected(&self, stream: TcpStream, limit: LimitReached) {
         if matches!(self.transport, ListenerTransport::Tcp) {
             let references = &self.broker.references;
-            // The limits of an address are the same on all nodes.
+            // The limits of an address are the same on all nodes, and so are the slow logs.
             let instead = || match limit {
                 LimitReached::Total => references.servers_instead(None, ListenerKind::Tcp),
-                LimitReached::Address | LimitReached::AddressRate => None,
+                LimitReached::Address | LimitReached::AddressRate | LimitReached::Overload => None,
             };
             self.shared_limits.rejected.reply(stream, limit, instead);
         }
@@ -189,9 +187,10 @@ impl Listener {
 async fn accept(listener: TcpListener, acceptor: Acceptor) {
     let mut stop = acceptor.stop.clone();
     let mut spare = SpareDescriptor::new(acceptor.shared_limits.without_descriptor.clone());
+    let mut queue = AcceptQueue::default();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = queue.accept(&listener) => accepted,
             _ = stop.changed() => return,
         };
         let (stream, address) = match accepted {
@@ -210,7 +209,9 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
         };
         spare.renew();
         let since = Instant::now();
-        let slot = acceptor.shared_limits.slots.take().and_then(|mut slot| {
+        let is_overloaded = (acceptor.broker.shards.is_overloaded).load(Ordering::Relaxed);
+        let slot = queue.admit(is_overloaded, since).and_then(|()| {
+            let mut slot = acceptor.shared_limits.slots.take()?;
             if !acceptor.proxy_protocol {
                 slot.assign(address.ip(), since)?;
             }
@@ -238,16 +239,7 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
             since,
         };
         tokio::spawn(receive(accepted, acceptor.clone()));
-        give_way(&acceptor.broker).await;
-    }
-}
-
-/// Lets the clients that are connected go first. Further sockets wait in the kernel, where they
-/// cost nothing and their time limits do not run.
-async fn give_way(broker: &Broker) {
-    match broker.shards.is_overloaded.load(Ordering::Relaxed) {
-        true => tokio::time::sleep(OVERLOAD_ACCEPT_DELAY).await,
-        false => tokio::task::yield_now().await,
+        give_way(is_overloaded).await;
     }
 }
 

@@ -101,7 +101,7 @@ async fn send_connack(
 /// Returns the reason code for CONNACK. In MQTT 3.1.1, each of them becomes 3, server unavailable.
 fn reason(limit: LimitReached) -> ReasonCode {
     match limit {
-        LimitReached::Total => ReasonCode::ServerBusy,
+        LimitReached::Total | LimitReached::Overload => ReasonCode::ServerBusy,
         LimitReached::Address => ReasonCode::QuotaExceeded,
         LimitReached::AddressRate => ReasonCode::ConnectionRateExceeded,
     }
