@@ -8,11 +8,11 @@ use meridian_mqtt::packet::{Packet, PacketId, QoS};
 use meridian_shard::Offset;
 use meridian_shard::log::event::Body;
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
-use meridian_simulation::layout::THREE_NODES;
+use meridian_simulation::layout::{Layout, THREE_NODES};
 use meridian_simulation::sim::{CLIENTS, Clock, EPOCH_MS, MS, Nanos, SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
-use crate::support::environment;
+use crate::support::{environment, environment_with};
 
 /// The observations of all trackers, and their present order.
 #[derive(Default)]
@@ -27,6 +27,8 @@ struct Observations {
     interval: Option<Nanos>,
     /// The earlier positions that a tracker sends in the same write as its present one.
     stored: u16,
+    /// The trackers have left the region `eu`.
+    are_abroad: bool,
 }
 
 struct Fleet {
@@ -37,19 +39,28 @@ struct Fleet {
 impl Fleet {
     /// Connects `count` trackers to `nodes`, and lets each send its first positions.
     fn start(sim: &Arc<Sim>, count: u64, nodes: &[u64], interval: Nanos) -> Self {
-        let fleet = Fleet {
-            environment: environment(sim),
-            seen: Arc::default(),
-        };
-        fleet.seen.lock().interval = Some(interval);
-        for (number, node) in (0..count).zip(nodes.iter().cycle()) {
-            let (environment, seen) = (fleet.environment.clone(), Arc::clone(&fleet.seen));
-            let begins = interval * number / count;
-            let tracker = track(environment, seen, (number, *node), begins);
-            sim.spawn(CLIENTS, tracker.boxed());
-        }
+        let fleet = Fleet::connect(environment(sim), count, nodes, interval);
         fleet.run(interval + SECOND);
         fleet
+    }
+
+    /// Lets `count` trackers connect to `nodes` during the next `interval`.
+    fn connect(environment: Environment, count: u64, nodes: &[u64], interval: Nanos) -> Self {
+        let seen = Arc::<Mutex<Observations>>::default();
+        seen.lock().interval = Some(interval);
+        for (number, node) in (0..count).zip(nodes.iter().cycle()) {
+            let (place, begins) = ((number, *node), interval * number / count);
+            let tracker = track(environment.clone(), Arc::clone(&seen), place, begins);
+            environment.cluster.sim.spawn(CLIENTS, tracker.boxed());
+        }
+        Fleet { environment, seen }
+    }
+
+    /// Makes each flush of `nodes` take `delay` longer.
+    fn slow_disks(&self, nodes: &[u64], delay: Nanos) {
+        for node in nodes {
+            self.environment.cluster.disks.slow(*node, delay);
+        }
     }
 
     /// Runs for `time`. Returns the delays of the PUBACKs in it.
@@ -97,8 +108,7 @@ async fn track(
     let name = format!("truck-{number}");
     let opened = Client::open(&environment, node, connect_packet(&name, true, 0, None)).await;
     let (mut client, _) = opened.expect("the node serves");
-    let (topic, mut waiting, mut id) = (format!("gps/eu/{name}/position"), VecDeque::new(), 0);
-    let mut last_answer = None;
+    let (mut waiting, mut id, mut last_answer) = (VecDeque::new(), 0, None);
     loop {
         let received = client.receive(due).await;
         let (mut seen, now) = (seen.lock(), environment.cluster.sim.now());
@@ -111,6 +121,8 @@ async fn track(
             }
             (Received::Nothing, Some(interval)) => {
                 let count = seen.stored + 1;
+                let region = if seen.are_abroad { "us" } else { "eu" };
+                let topic = format!("gps/{region}/{name}/position");
                 let position = |age: u16| {
                     id += 1;
                     let at = now - interval * Nanos::from(age) / Nanos::from(count);
@@ -187,10 +199,7 @@ fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
     // 600 positions a second, at the node that leads no shard.
     let fleet = Fleet::start(&sim, 1800, &THREE_NODES[2..], 3 * SECOND);
     let (_, terms) = fleet.entries_and_terms();
-    let disks = &fleet.environment.cluster.disks;
-    for node in THREE_NODES {
-        disks.slow(*node, 900 * MS);
-    }
+    fleet.slow_disks(THREE_NODES, 900 * MS);
     fleet.run(4 * SECOND);
     let early = fleet.run(9 * SECOND).len();
     let late = fleet.run(9 * SECOND);
@@ -201,9 +210,7 @@ fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
         longest > Some(10 * SECOND),
         "above all timeouts: {longest:?}"
     );
-    for node in THREE_NODES {
-        disks.slow(*node, 0);
-    }
+    fleet.slow_disks(THREE_NODES, 0);
     fleet.run(2 * SECOND);
     assert!(fleet.run(SECOND).iter().all(|delay| *delay < 100 * MS));
     assert_eq!(fleet.entries_and_terms().1, terms);
@@ -217,9 +224,7 @@ fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() 
     // 800 positions a second, at the node that leads no shard.
     let fleet = Fleet::start(&sim, 400, &THREE_NODES[2..], 2 * SECOND);
     let cluster = &fleet.environment.cluster;
-    for node in THREE_NODES {
-        cluster.disks.slow(*node, 600 * MS);
-    }
+    fleet.slow_disks(THREE_NODES, 600 * MS);
     fleet.seen.lock().stored = 3;
     fleet.run(7 * SECOND);
     let before = fleet.seen.lock().acknowledged_together;
@@ -238,8 +243,65 @@ fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() 
         "{acknowledged} of {logged}"
     );
     drop(node);
-    for node in THREE_NODES {
-        cluster.disks.slow(*node, 0);
+    fleet.slow_disks(THREE_NODES, 0);
+    fleet.end(3 * SECOND);
+}
+
+/// Lets trackers connect to all nodes. If they `are_known`, they have sent positions.
+fn arrive(sim: &Arc<Sim>, layout: Layout, are_known: bool) -> Fleet {
+    let nodes = layout.ids;
+    let fleet = Fleet::connect(environment_with(sim, layout), 120, nodes, SECOND);
+    if are_known {
+        fleet.run(2 * SECOND);
     }
+    fleet
+}
+
+/// Checks that trackers keep their connections while all disks are slow. They are new, or they
+/// change their region.
+fn check_slow_arrivals(layout: Layout, are_known: bool) {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let nodes = layout.ids;
+    let fleet = arrive(&sim, layout, are_known);
+    fleet.slow_disks(nodes, 900 * MS);
+    fleet.run(2 * SECOND);
+    fleet.seen.lock().are_abroad = are_known;
+    fleet.run(14 * SECOND);
+    assert!(!fleet.run(2 * SECOND).is_empty());
+    fleet.slow_disks(nodes, 0);
+    fleet.end(5 * SECOND);
+}
+
+#[test]
+fn slow_logs_end_no_connection_of_a_new_device() {
+    check_slow_arrivals(Layout::with_region("eu"), false);
+}
+
+#[test]
+fn slow_logs_end_no_connection_of_a_new_device_on_light_nodes() {
+    check_slow_arrivals(Layout::with_shares(&["eu", "us"]), false);
+}
+
+#[test]
+fn slow_logs_end_no_connection_of_a_device_that_changes_its_region() {
+    check_slow_arrivals(Layout::with_region("eu"), true);
+}
+
+#[test]
+fn slow_logs_end_no_connection_of_a_device_that_changes_its_region_on_light_nodes() {
+    check_slow_arrivals(Layout::with_shares(&["eu", "us"]), true);
+}
+
+#[test]
+fn a_node_whose_replicas_always_lag_takes_new_devices() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    // The devices of the other nodes keep the log growing.
+    let fleet = arrive(&sim, Layout::with_region("eu"), false);
+    let disks = &fleet.environment.cluster.disks;
+    disks.lag(THREE_NODES[2], 1500 * MS);
+    fleet.run(14 * SECOND);
+    disks.lag(THREE_NODES[2], 0);
     fleet.end(3 * SECOND);
 }

@@ -83,6 +83,6 @@ pub use session::{
     AbsentSessions, EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession,
     packet_id_of,
 };
-pub use shard::{ExcerptNews, PREFETCHED_MAX, ShardState, for_each_stored_device};
+pub use shard::{ExcerptNews, PREFETCHED_MAX, PREFETCHED_MIN, ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, RowKeys, Rows, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};

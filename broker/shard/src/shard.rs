@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 
 pub use excerpt_streams::ExcerptNews;
 use meridian_geo_engine::GeoEngine;
-pub use prefetch::PREFETCHED_MAX;
+pub use prefetch::{PREFETCHED_MAX, PREFETCHED_MIN};
 use prost::Message as _;
 use settings::default_settings;
 pub use stored_devices::for_each_stored_device;

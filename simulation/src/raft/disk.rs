@@ -12,6 +12,7 @@ struct Disk {
     done: Nanos,
     /// Additional time of each flush.
     slow: Nanos,
+    apply_lag: Nanos,
 }
 
 /// The disks of all nodes.
@@ -26,6 +27,7 @@ impl Disks {
                 rng: sim.rng(&format!("disk {node}")),
                 done: 0,
                 slow: 0,
+                apply_lag: 0,
             };
             (*node, disk)
         };
@@ -48,6 +50,18 @@ impl Disks {
         let mut disks = self.0.lock();
         let disk = disks.get_mut(&node);
         disk.map_or(0, |disk| disk.slow + disk.rng.u64(MS / 10..20 * MS))
+    }
+
+    /// The age that an entry must have before the node applies it.
+    pub fn apply_lag(&self, node: u64) -> Nanos {
+        self.0.lock().get(&node).map_or(0, |disk| disk.apply_lag)
+    }
+
+    /// Lets the replicas of a node stay so far behind their logs.
+    pub fn lag(&self, node: u64, lag: Nanos) {
+        if let Some(disk) = self.0.lock().get_mut(&node) {
+            disk.apply_lag = lag;
+        }
     }
 
     /// Makes each flush take `slow` longer.

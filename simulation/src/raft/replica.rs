@@ -27,7 +27,7 @@ use super::state::State;
 use super::store::Shared;
 use super::tampering::tamper;
 use crate::defect::Defect;
-use crate::sim::MS;
+use crate::sim::{EPOCH_MS, MS, Nanos};
 
 /// The data of a replica that survive a crash.
 #[derive(Default)]
@@ -183,6 +183,16 @@ impl Replica {
         let takes = self.group.disks.table_write_takes(self.node);
         self.group.sim.sleep(takes).await;
     }
+
+    /// The time until the last of `commands` is as old as the lag of this node.
+    fn time_to_lag(&self, commands: &[Committed]) -> Nanos {
+        let lag = self.group.disks.apply_lag(self.node);
+        let last = commands.last().filter(|_| lag > 0);
+        let entry = last.and_then(|last| records::Entry::decode(last.payload.clone()).ok());
+        let since_ms = entry.and_then(|it| u64::try_from(it.proposed_at_ms - EPOCH_MS).ok());
+        let due = since_ms.map_or(0, |since_ms| since_ms * MS + lag);
+        due.saturating_sub(self.group.sim.now()).min(lag)
+    }
 }
 
 impl ReplicaStandIn for Replica {
@@ -224,7 +234,7 @@ impl ReplicaStandIn for Replica {
     ) -> BoxFuture<'_, Vec<AnyReply>> {
         async move {
             let group = &self.group;
-            let delay = group.rng.lock().u64(..MS / 2);
+            let delay = group.rng.lock().u64(..MS / 2) + self.time_to_lag(&commands);
             group.sim.sleep(delay).await;
             let skips =
                 group.plan.defect() == Some(Defect::SkipsEntries) && group.rng.lock().u8(..50) == 0;

@@ -59,9 +59,9 @@ pub struct FixesPublish {
     /// Set if a shard has refused it before. It goes ahead of publishes that arrived later.
     pub round: Option<Arc<RedirectRound>>,
     pub waiter: FixesWaiter,
-    /// The places that it takes in the queue of its shard: its own, and those of the next publishes
-    /// of its connection, which then take none.
-    pub places: u8,
+    /// The credits that it takes in the queue of its shard: its own, and those of the next
+    /// publishes of its connection, which then take none.
+    pub credits: u8,
 }
 
 /// Redirected publishes of one device that were sent to a shard together.

@@ -225,17 +225,25 @@ impl Leader {
     /// Waits until this node's replica has applied everything that was acknowledged before on any
     /// node. Returns whether it has; false if this node uses no replica.
     pub(crate) async fn catch_up(&self, leading: &Leading) -> bool {
-        if !self.usage.is_in_use() {
-            return false;
+        self.reaches(self.newest_index(leading).await).await
+    }
+
+    /// An index behind everything that was acknowledged before on any node. `None` if no leader
+    /// has answered, or if this node uses no replica.
+    pub(super) async fn newest_index(&self, leading: &Leading) -> Option<u64> {
+        let leader = (*self.watch.borrow()).filter(|_| self.usage.is_in_use())?;
+        match leader == self.transport.node() {
+            true => self.read_index(leading).await,
+            false => self.ask_index(leader).await,
         }
-        let leader = *self.watch.borrow();
-        let index = match leader {
-            Some(leader) if leader == self.transport.node() => self.read_index(leading).await,
-            Some(leader) => self.ask_index(leader).await,
-            None => None,
-        };
-        let Some(index) = index else { return false };
-        self.group.has_applied(index, READ_TIMEOUT).await
+    }
+
+    /// Waits a moment until the replica that this node uses has applied `index`.
+    pub(super) async fn reaches(&self, index: Option<u64>) -> bool {
+        match index.filter(|_| self.usage.is_in_use()) {
+            Some(index) => self.group.has_applied(index, READ_TIMEOUT).await,
+            None => false,
+        }
     }
 
     async fn ask_index(&self, leader: NodeId) -> Option<u64> {

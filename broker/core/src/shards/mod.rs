@@ -112,7 +112,7 @@ use crate::offset::SharedOffset;
 use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
 
 /// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum wait for room among the commands of a shard whose log stands still. After it, the
 /// command is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -173,7 +173,7 @@ pub struct Shard {
     pub(crate) fixes_under_way: Mutex<DeviceCounts>,
     /// Number of publishes ever put into `fixes`, and how many of them have a known outcome.
     pub(crate) fixes_submitted: AtomicU64,
-    pub(crate) fixes_done: AtomicU64,
+    pub(crate) fixes_done: watch::Sender<u64>,
     /// The device whose fixes wait for its repair.
     pub(crate) hold: DeviceHold,
     /// Which commands it accepts now.
@@ -195,11 +195,17 @@ impl Shard {
     /// after `timeout`, for example without a leader. Returns whether it has caught up; false at
     /// once if this node uses no replica, or if the shard is down.
     pub async fn catch_up(&self, timeout: Duration) -> bool {
-        let attempt = || async {
+        // A replica that always lags would never reach the newest index. A new leader may have a
+        // shorter log, though, so each attempt asks again.
+        let lowest = &Mutex::new(None::<u64>);
+        let attempt = || async move {
             if self.is_down() {
                 return Ok(false);
             }
-            match self.leader.catch_up(&self.leading).await {
+            let newest = self.leader.newest_index(&self.leading).await;
+            let index = newest.into_iter().chain(*lowest.lock()).min();
+            *lowest.lock() = index;
+            match self.leader.reaches(index).await {
                 false if self.has_replica() => Err(()),
                 has_caught_up => Ok(has_caught_up),
             }
@@ -355,20 +361,38 @@ impl Shard {
         &self,
         queue: &'a CommandQueue<T>,
         bytes: usize,
-        places: u8,
+        credits: u8,
     ) -> Result<Option<QueueSlot<'a, T>>, runtime::TimedOut> {
-        if let Some(slot) = queue.try_reserve(bytes, places) {
+        if let Some(slot) = queue.try_reserve(bytes, credits) {
             return Ok(Some(slot));
         }
-        let mut reserved = std::pin::pin!(queue.reserve(bytes, places));
-        let mut left = QUEUE_TIMEOUT;
+        let reserved = queue.reserve(bytes, credits);
+        self.timeout_without_progress(QUEUE_TIMEOUT, reserved).await
+    }
+
+    /// Runs `work`, which waits for this shard. A slow log only delays it.
+    ///
+    /// # Errors
+    /// [`runtime::TimedOut`] if the log has answered no command of this node during `timeout`.
+    pub async fn timeout_without_progress<T>(
+        &self,
+        timeout: Duration,
+        work: impl Future<Output = T>,
+    ) -> Result<T, runtime::TimedOut> {
+        let mut work = std::pin::pin!(work);
+        let mut left = timeout;
         while !left.is_zero() {
-            if let Ok(slot) = runtime::timeout(left, &mut reserved).await {
-                return Ok(slot);
+            if let Ok(done) = runtime::timeout(left, &mut work).await {
+                return Ok(done);
             }
-            left = QUEUE_TIMEOUT.saturating_sub(self.machine.unapplied.time_without_progress());
+            left = timeout.saturating_sub(self.time_without_progress());
         }
         Err(runtime::TimedOut)
+    }
+
+    /// Time since this node has last learned the outcome of one of its commands or fixes.
+    pub(crate) fn time_without_progress(&self) -> Duration {
+        self.machine.unapplied.time_without_progress()
     }
 
     /// The longest wait for room in a queue that has ended since the last call.
@@ -403,8 +427,8 @@ impl Shard {
         fixes.item.message = fixes.item.message.detach();
         let bytes = fixes.item.bytes();
         // A publish that is redirected comes here again, and alone.
-        let places = std::mem::replace(&mut fixes.places, 1);
-        match self.wait_for_room(&self.fixes, bytes, places).await {
+        let credits = std::mem::replace(&mut fixes.credits, 1);
+        match self.wait_for_room(&self.fixes, bytes, credits).await {
             Ok(Some(place)) => {
                 self.fixes_under_way.lock().add(&fixes.device);
                 self.fixes_submitted.fetch_add(1, Ordering::AcqRel);
@@ -418,8 +442,7 @@ impl Shard {
     /// Records that the outcomes of publishes from `fixes` are known. `devices` has the device of
     /// each publish.
     pub(crate) fn fixes_ended(&self, devices: &[String]) {
-        self.fixes_done
-            .fetch_add(devices.len() as u64, Ordering::AcqRel);
+        (self.fixes_done).send_modify(|done| *done += devices.len() as u64);
         let mut under_way = self.fixes_under_way.lock();
         devices.iter().for_each(|device| under_way.remove(device));
     }
@@ -432,9 +455,10 @@ impl Shard {
     pub async fn drained(&self) -> Result<(), CommandRefusal> {
         // Fixes come first: if this node leads the shard, they become commands.
         let upto = self.fixes_submitted.load(Ordering::Acquire);
-        while self.fixes_done.load(Ordering::Acquire) < upto && !self.is_removed() {
-            runtime::sleep(Duration::from_millis(1)).await;
-        }
+        let mut done = self.fixes_done.subscribe();
+        let has_ended = |done: &u64| *done >= upto || self.is_removed();
+        let is_open = done.wait_for(has_ended).await.is_ok();
+        assert!(is_open, "the shard has the sender");
         let nothing = log::command::Body::Tick(log::Tick::default());
         match self.propose(nothing).await {
             // Its last commands were waited for before it was removed.
@@ -520,6 +544,8 @@ impl Shards {
     /// Marks a shard whose region was removed.
     pub(crate) fn remove(&self, shard: &Shard) {
         shard.removed.store(true, Ordering::Release);
+        // Wakes the callers of `drained`.
+        shard.fixes_done.send_modify(|_| ());
         self.revision.fetch_add(1, Ordering::AcqRel);
     }
 

@@ -15,7 +15,7 @@ use super::fixes_queue::FixesQueue;
 use super::leader::{Leader, Leading, follow};
 use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
-use super::queue::{Queued, queue, queue_with_places};
+use super::queue::{Queued, queue, queue_with_credits};
 use super::redirect::Redirects;
 use super::remote::Remote;
 use super::rounds::Rounds;
@@ -116,7 +116,7 @@ impl ShardContext {
             (Arc::clone(&machine.usage), Arc::clone(&remote)),
         );
         let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
-        let (fixes, fixes_queue) = queue_with_places(FIXES_QUEUE_MAX, QUEUE_BYTES_MAX);
+        let (fixes, fixes_queue) = queue_with_credits(FIXES_QUEUE_MAX, QUEUE_BYTES_MAX);
         let tasks = self.run(&leader, &core, commands);
         let shard = Shard {
             index,

@@ -56,8 +56,8 @@ impl Shards {
         matches!(runtime::timeout(timeout, asked).await, Ok(Ok(_)))
     }
 
-    /// The same for a cluster that may be slow. Each attempt to catch up aims at a newer entry, so
-    /// a replica that always lags fails them all. It does apply a command of its own node, though.
+    /// The same for a cluster that may be too slow to confirm its leader in time. It does apply a
+    /// command of this node, though.
     pub async fn catch_up_patiently(&self, shard: &Shard, timeout: Duration) -> bool {
         let caught_up = async {
             let nothing = log::command::Body::Tick(log::Tick::default());

@@ -5,8 +5,8 @@
 //! If the queue is full, the sender waits, and the broker reads nothing from that client meanwhile.
 //! An element that was taken out keeps its room until it is dropped.
 //!
-//! A queue may also have *places*. A sender can wait for several at once, and then add its next
-//! elements without waiting again. The first element holds all these places, so a sender that adds
+//! A queue may also have *credits*. A sender can wait for several at once, and then add its next
+//! elements without waiting again. The first element holds all these credits, so a sender that adds
 //! no more elements blocks no other one.
 
 use std::ops::Deref;
@@ -23,7 +23,7 @@ pub(crate) struct CommandQueue<T> {
     sender: mpsc::Sender<Queued<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
-    places: Arc<Semaphore>,
+    credits: Arc<Semaphore>,
     longest_wait_ms: AtomicU64,
 }
 
@@ -33,14 +33,14 @@ pub struct Queued<T> {
     /// When it was added.
     pub(crate) arrived: Instant,
     room: OwnedSemaphorePermit,
-    places: Option<OwnedSemaphorePermit>,
+    credits: Option<OwnedSemaphorePermit>,
 }
 
 /// Reserved room for one element.
 pub(crate) struct QueueSlot<'a, T> {
     slot: mpsc::Permit<'a, Queued<T>>,
     room: OwnedSemaphorePermit,
-    places: Option<OwnedSemaphorePermit>,
+    credits: Option<OwnedSemaphorePermit>,
 }
 
 /// Creates a queue with a limit for the number of elements and for their bytes.
@@ -53,20 +53,20 @@ pub(crate) fn queue<T>(
         sender,
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
-        places: Arc::new(Semaphore::new(0)),
+        credits: Arc::new(Semaphore::new(0)),
         longest_wait_ms: AtomicU64::new(0),
     };
     (queue, receiver)
 }
 
-/// Creates a queue with so many places. The receiver must call [`Queued::free_places`].
-pub(crate) fn queue_with_places<T>(
-    places: usize,
+/// Creates a queue with so many credits. The receiver must call [`Queued::free_credits`].
+pub(crate) fn queue_with_credits<T>(
+    credits: usize,
     bytes_max: u32,
 ) -> (CommandQueue<T>, mpsc::Receiver<Queued<T>>) {
-    // An element may come after the one that has held its place was taken out.
-    let (queue, receiver) = queue(2 * places, bytes_max);
-    queue.places.add_permits(places);
+    // An element may come after the one that has held its credit was taken out.
+    let (queue, receiver) = queue(2 * credits, bytes_max);
+    queue.credits.add_permits(credits);
     (queue, receiver)
 }
 
@@ -100,50 +100,59 @@ impl<T> CommandQueue<T> {
         Duration::from_millis(self.longest_wait_ms.swap(0, Ordering::Relaxed))
     }
 
-    /// Reserves room and places if there are enough, and no sender waits for them.
-    pub(crate) fn try_reserve(&self, bytes: usize, places: u8) -> Option<QueueSlot<'_, T>> {
-        let take = || Arc::clone(&self.places).try_acquire_many_owned(places.into());
-        let places = (places > 0).then(take).transpose().ok()?;
+    /// Reserves room and credits if there are enough, and no sender waits for them.
+    pub(crate) fn try_reserve(&self, bytes: usize, credits: u8) -> Option<QueueSlot<'_, T>> {
+        let take = || Arc::clone(&self.credits).try_acquire_many_owned(credits.into());
+        let credits = (credits > 0).then(take).transpose().ok()?;
         let room = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes));
         let (room, slot) = (room.ok()?, self.sender.try_reserve().ok()?);
-        Some(QueueSlot { slot, room, places })
+        Some(QueueSlot {
+            slot,
+            room,
+            credits,
+        })
     }
 
-    /// Waits for room and places, in order of arrival. Returns `None` if the node stops.
-    pub(crate) async fn reserve(&self, bytes: usize, places: u8) -> Option<QueueSlot<'_, T>> {
+    /// Waits for room and credits, in order of arrival. Returns `None` if the node stops.
+    pub(crate) async fn reserve(&self, bytes: usize, credits: u8) -> Option<QueueSlot<'_, T>> {
         let begun = runtime::now();
-        let take = || Arc::clone(&self.places).acquire_many_owned(places.into());
-        let places = OptionFuture::from((places > 0).then(take)).await;
-        let places = places.transpose().ok()?;
+        let take = || Arc::clone(&self.credits).acquire_many_owned(credits.into());
+        let credits = OptionFuture::from((credits > 0).then(take)).await;
+        let credits = credits.transpose().ok()?;
         let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
         let room = room.await.ok()?;
         let slot = self.sender.reserve().await.ok()?;
         let waited_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX);
         self.longest_wait_ms.fetch_max(waited_ms, Ordering::Relaxed);
-        Some(QueueSlot { slot, room, places })
+        Some(QueueSlot {
+            slot,
+            room,
+            credits,
+        })
     }
 }
 
 impl<T> QueueSlot<'_, T> {
     /// Adds the element.
     pub(crate) fn send(self, element: T) {
-        self.slot.send(Queued::new(element, self.room, self.places));
+        self.slot
+            .send(Queued::new(element, self.room, self.credits));
     }
 }
 
 impl<T> Queued<T> {
-    fn new(element: T, room: OwnedSemaphorePermit, places: Option<OwnedSemaphorePermit>) -> Self {
+    fn new(element: T, room: OwnedSemaphorePermit, credits: Option<OwnedSemaphorePermit>) -> Self {
         Queued {
             element,
             arrived: runtime::now(),
             room,
-            places,
+            credits,
         }
     }
 
-    /// Gives the places of this element to the next senders.
-    pub(crate) fn free_places(&mut self) {
-        self.places = None;
+    /// Gives the credits of this element to the next senders.
+    pub(crate) fn free_credits(&mut self) {
+        self.credits = None;
     }
 
     /// Creates an element that is in no queue and has waited since `arrived`.
@@ -192,16 +201,16 @@ mod tests {
             "it is on its way still"
         );
         drop(first);
-        let Poll::Ready(Some(place)) = waits.as_mut().poll(&mut context) else {
+        let Poll::Ready(Some(credit)) = waits.as_mut().poll(&mut context) else {
             panic!("there is room")
         };
-        place.send('b');
+        credit.send('b');
         assert_eq!(*receiver.try_recv().unwrap(), 'b');
     }
 
     #[test]
-    fn a_sender_with_several_places_adds_its_next_items_ahead_of_those_that_wait() {
-        let (queue, mut receiver) = queue_with_places(3, 1000);
+    fn a_sender_with_several_credits_adds_its_next_items_ahead_of_those_that_wait() {
+        let (queue, mut receiver) = queue_with_credits(3, 1000);
         queue.try_reserve(1, 2).unwrap().send("a1");
         let mut context = Context::from_waker(Waker::noop());
         let mut waits = pin!(queue.reserve(1, 2));
@@ -209,9 +218,9 @@ mod tests {
         assert!(queue.try_reserve(1, 1).is_none(), "others wait behind it");
         queue.try_reserve(1, 0).unwrap().send("a2");
         let mut first = receiver.try_recv().unwrap();
-        first.free_places();
+        first.free_credits();
         let Poll::Ready(Some(slot)) = waits.as_mut().poll(&mut context) else {
-            panic!("there are places")
+            panic!("there are credits")
         };
         slot.send("b1");
         let rest = [(); 2].map(|()| *receiver.try_recv().unwrap());

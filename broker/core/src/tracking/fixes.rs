@@ -19,7 +19,7 @@ use meridian_geo_engine::QuietZone;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
-use meridian_shard::{PREFETCHED_MAX, Reply, log};
+use meridian_shard::{PREFETCHED_MAX, PREFETCHED_MIN, Reply, log};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -118,7 +118,7 @@ async fn receive(
         let may_wait = |publish: &Queued<Box<FixesPublish>>| publish.waits_for_tick();
         gather(queue, &mut received, (due, count_max), may_wait).await;
     }
-    received.iter_mut().for_each(Queued::free_places);
+    received.iter_mut().for_each(Queued::free_credits);
     received
 }
 
@@ -314,7 +314,7 @@ impl Tracking {
         let (mut moves, mut elsewhere) = (BTreeMap::new(), BTreeSet::new());
         let mut items = items.into_iter();
         loop {
-            if waiting.len() % PREFETCHED_MAX == 0 {
+            if waiting.len() % PREFETCHED_MAX == 0 && items.len() >= PREFETCHED_MIN {
                 self.prefetch(shard, items.as_slice());
             }
             let Some((item, publisher)) = items.next() else {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::Tracking;
 use crate::router::ShardIndex;
+use crate::shards::COMMAND_TIMEOUT;
 
 /// Maximum duration of an election.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,8 +53,9 @@ impl Tracking {
         let mut waits = Vec::new();
         for shard in self.shards.iter() {
             waits.push(async move {
-                let has_all = self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT).await;
-                (!has_all).then_some(shard.index)
+                let caught_up = self.shards.catch_up_with(shard, COMMAND_TIMEOUT);
+                let has_all = shard.timeout_without_progress(NEW_LEADER_TIMEOUT, caught_up);
+                (has_all.await != Ok(true)).then_some(shard.index)
             });
         }
         let lagging = Vec::from_iter(join_all(waits).await.into_iter().flatten());

@@ -211,7 +211,7 @@ impl FixesPublish {
             device: self.device.clone(),
             item,
             round: None,
-            places: 1,
+            credits: 1,
             waiter: FixesWaiter::Part {
                 publisher: publisher.map(|(session, connection)| (session.clone(), connection)),
                 done,

@@ -43,7 +43,7 @@ impl Tracking {
             device,
             item,
             round: None,
-            places: 1,
+            credits: 1,
             waiter: FixesWaiter::Reply(sender),
         });
         if is_direct {

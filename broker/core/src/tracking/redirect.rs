@@ -333,7 +333,7 @@ fn as_fixes(
         device,
         item,
         round: None,
-        places: 1,
+        credits: 1,
         waiter,
     }))
 }

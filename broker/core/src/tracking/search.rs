@@ -26,6 +26,8 @@ use crate::shards::{CommandRefusal, Question as _, Respondent, Shard};
 const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(50);
 /// Maximum wait of a leader until it is sure to have all acknowledged commands.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this part of that wait, the leader asks a majority.
+const READ_INDEX_DELAY: Duration = Duration::from_millis(100);
 /// A leader without answers from a majority for this long does not delay its node's reply.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait for the proof that a device is new. By then, a shard that has lost its majority
@@ -212,7 +214,7 @@ impl Tracking {
         let led: Vec<&Shard> = self.shards.iter().filter(|shard| may_lead(shard)).collect();
         let mut caught_up = Vec::with_capacity(led.len());
         for shard in &led {
-            let current = shard.leader.catch_up(&shard.leading);
+            let current = catch_up_as_leader(shard);
             caught_up.push(runtime::timeout(CATCH_UP_TIMEOUT, current));
         }
         let caught_up = join_all(caught_up).await;
@@ -307,6 +309,21 @@ impl Tracking {
 fn may_lead(shard: &Shard) -> bool {
     let has_majority = |ago: Duration| ago < QUORUM_TIMEOUT;
     shard.leading.leads() && shard.group.quorum_acked().is_some_and(has_majority)
+}
+
+/// Waits until this leader has applied all acknowledged commands. Returns whether it has.
+async fn catch_up_as_leader(shard: &Shard) -> bool {
+    // With its lease, a leader needs no messages, but also waits for the entries that are not
+    // committed yet. Under overload they take longer than a question to the majority.
+    let by_majority = async {
+        runtime::sleep(READ_INDEX_DELAY).await;
+        shard.group.linearize(CATCH_UP_TIMEOUT).await
+    };
+    tokio::select! {
+        biased;
+        has_caught_up = shard.leader.catch_up(&shard.leading) => has_caught_up,
+        Ok(()) = by_majority => true,
+    }
 }
 
 fn search_replicas_of<'a>(shards: impl Iterator<Item = &'a Shard>, device: &str) -> DeviceSearch {

@@ -11,33 +11,33 @@ use meridian_mqtt::packet::Publish;
 /// longer for its turn.
 const PUBLISHES_MAX: u8 = 4;
 
-/// The places in the queue of a shard that a connection has taken for its next publishes.
+/// The credits in the queue of a shard that a connection has taken for its next publishes.
 #[derive(Debug, Default)]
 pub(super) struct PublishBurst {
     /// The publishes that are probably behind the present one in the input.
     expected: u8,
-    /// The shard of the places, and their number.
+    /// The shard of the credits, and their number.
     taken: Option<(ShardIndex, u8)>,
-    /// The connection has left places unused, like a gateway for several regions.
+    /// The connection has left credits unused, like a gateway for several regions.
     has_changed_shard: bool,
 }
 
 impl PublishBurst {
     /// Notes the present publish, behind which the input has `unread_bytes`.
-    pub(super) fn expect(&mut self, publish: &Publish, unread_bytes: usize) {
+    pub(super) fn note_input(&mut self, publish: &Publish, unread_bytes: usize) {
         let topic = publish.topic.as_ref();
         let bytes = publish.payload.len() + topic.map_or(0, |topic| topic.as_str().len());
-        self.expect_of_size(bytes, unread_bytes);
+        self.note_sizes(bytes, unread_bytes);
     }
 
-    fn expect_of_size(&mut self, bytes: usize, unread_bytes: usize) {
+    fn note_sizes(&mut self, bytes: usize, unread_bytes: usize) {
         let count = (unread_bytes + bytes / 2) / bytes.max(1);
         self.expected = u8::try_from(count).unwrap_or(u8::MAX);
     }
 
-    /// Returns the places that the present publish must wait for in the queue of `shard`.
-    pub(super) fn take_places(&mut self, shard: ShardIndex) -> u8 {
-        let (places, left) = match self.taken {
+    /// Returns the credits that the present publish must wait for in the queue of `shard`.
+    pub(super) fn take_credits(&mut self, shard: ShardIndex) -> u8 {
+        let (credits, left) = match self.taken {
             Some((known, left)) if known == shard => (0, left - 1),
             Some(_) => {
                 self.has_changed_shard = true;
@@ -51,7 +51,7 @@ impl PublishBurst {
         };
         let left = left.min(self.expected);
         self.taken = (left > 0).then_some((shard, left));
-        places
+        credits
     }
 }
 
@@ -59,27 +59,27 @@ impl PublishBurst {
 mod tests {
     use super::*;
 
-    /// The places of publishes to these shards, which were read together.
-    fn places(burst: &mut PublishBurst, shards: &[u16]) -> Vec<u8> {
+    /// The credits of publishes to these shards, which were read together.
+    fn credits(burst: &mut PublishBurst, shards: &[u16]) -> Vec<u8> {
         let of_publish = |(at, shard): (usize, &u16)| {
-            burst.expect_of_size(100, 106 * (shards.len() - 1 - at));
-            burst.take_places(ShardIndex(*shard))
+            burst.note_sizes(100, 106 * (shards.len() - 1 - at));
+            burst.take_credits(ShardIndex(*shard))
         };
         shards.iter().enumerate().map(of_publish).collect()
     }
 
     #[test]
-    fn the_first_of_up_to_four_publishes_takes_the_places_of_all() {
+    fn the_first_of_up_to_four_publishes_takes_the_credits_of_all() {
         let mut burst = PublishBurst::default();
-        assert_eq!(places(&mut burst, &[1]), [1]);
-        assert_eq!(places(&mut burst, &[1; 6]), [4, 0, 0, 0, 2, 0]);
-        assert_eq!(places(&mut burst, &[2; 2]), [2, 0]);
+        assert_eq!(credits(&mut burst, &[1]), [1]);
+        assert_eq!(credits(&mut burst, &[1; 6]), [4, 0, 0, 0, 2, 0]);
+        assert_eq!(credits(&mut burst, &[2; 2]), [2, 0]);
     }
 
     #[test]
-    fn a_connection_that_has_left_places_unused_takes_one_for_each_publish() {
+    fn a_connection_that_has_left_credits_unused_takes_one_for_each_publish() {
         let mut burst = PublishBurst::default();
-        assert_eq!(places(&mut burst, &[1, 2, 1, 1]), [4, 1, 1, 1]);
-        assert_eq!(places(&mut burst, &[1, 1]), [1, 1]);
+        assert_eq!(credits(&mut burst, &[1, 2, 1, 1]), [4, 1, 1, 1]);
+        assert_eq!(credits(&mut burst, &[1, 1]), [1, 1]);
     }
 }

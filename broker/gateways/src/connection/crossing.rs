@@ -12,7 +12,7 @@ use meridian_core::shards::{CommandRefusal, FixesPublish};
 use meridian_core::tracking::DeviceHome;
 
 use super::devices::ConnectionDevices;
-use super::published::NEW_LEADER_TIMEOUT;
+use super::published::unless_leaderless;
 
 /// Interval between two checks whether fixes of the device are still being redirected.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -42,19 +42,21 @@ impl PublishedDevice {
         let is_at_home = home != DeviceHome::Unknown
             && !devices.comes_from_another(shard, &key)
             && (!devices.is_first(shard, &key) || broker.tracking.is_newest_in(shard, &key));
-        let crossing = (!is_at_home).then(|| {
-            let mut before = devices.shards_of(&key);
-            // To wait for a shard costs a log entry, and a device whose messages are all unusable
-            // never gets a state. Messages for one region keep their order without that wait.
-            if !before.is_empty() && !broker.tracking.knows_device(&key) {
+        let mut before = (!is_at_home).then(|| devices.shards_of(&key));
+        devices.note(shard, &key);
+        match &mut before {
+            // To wait for a shard costs a log entry, and under overload seconds. A new device may
+            // send many messages until it has a state, and one whose messages are all unusable
+            // never gets it. Messages for one region keep their order without that wait.
+            Some(before) if !broker.tracking.knows_device(&key) => {
                 if devices.stays_in(region, &key) {
                     before.remove(&shard);
                 }
                 before.retain(|shard| broker.shards.get(*shard).has_fixes_under_way(&key));
             }
-            (region.to_owned(), before)
-        });
-        devices.note(shard, &key);
+            _ => devices.forget_region(&key),
+        }
+        let crossing = before.map(|before| (region.to_owned(), before));
         PublishedDevice {
             key,
             crossing,
@@ -76,25 +78,7 @@ impl Crossing {
     /// submits these fixes.
     pub(super) async fn submit(mut self, broker: &Broker, shard: ShardIndex) {
         let device = self.fixes.device.clone();
-        let arrived = async {
-            loop {
-                while broker.tracking.redirects.has(&device) {
-                    runtime::sleep(POLL_INTERVAL).await;
-                }
-                // Earlier fixes may not be in the log yet, and must not be overtaken. They may have
-                // been redirected to the shard that has the device.
-                let mut before = self.before.clone();
-                before.extend(broker.tracking.shards_before_move(&device));
-                for shard in before {
-                    broker.shards.get(shard).drained().await?;
-                }
-                if !broker.tracking.redirects.has(&device) {
-                    return Ok(());
-                }
-            }
-        };
-        let arrived = runtime::timeout(NEW_LEADER_TIMEOUT, arrived).await;
-        let arrived = arrived.unwrap_or(Err(CommandRefusal::Unavailable));
+        let arrived = self.wait_for_earlier_fixes(broker, shard).await;
         if arrived.is_err() || self.fixes.is_refused() {
             return self.fixes.send_result(Err(CommandRefusal::Unavailable));
         }
@@ -115,6 +99,34 @@ impl Crossing {
                 tracking.send_fixes(shard, self.fixes).await;
             }
             Err(refused) => self.fixes.send_result(Err(refused)),
+        }
+    }
+
+    /// Earlier fixes of the device may not be in the log yet, and must not be overtaken. They may
+    /// have been redirected to the shard that has the device.
+    async fn wait_for_earlier_fixes(
+        &self,
+        broker: &Broker,
+        to: ShardIndex,
+    ) -> Result<(), CommandRefusal> {
+        let (device, tracking) = (&self.fixes.device, &broker.tracking);
+        loop {
+            let redirected = async {
+                while tracking.redirects.has(device) {
+                    runtime::sleep(POLL_INTERVAL).await;
+                }
+                Ok(())
+            };
+            unless_leaderless(broker.shards.get(to), redirected).await?;
+            let mut before = self.before.clone();
+            before.extend(tracking.shards_before_move(device));
+            for shard in before {
+                let shard = broker.shards.get(shard);
+                unless_leaderless(shard, shard.drained()).await?;
+            }
+            if !tracking.redirects.has(device) {
+                return Ok(());
+            }
         }
     }
 }

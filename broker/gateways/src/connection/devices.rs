@@ -33,7 +33,7 @@ pub(super) struct ConnectionDevices {
     known: Vec<(ShardIndex, Box<str>)>,
     /// The shard that got the last fixes, for each device that has been in several shards.
     latest: BTreeMap<Box<str>, ShardIndex>,
-    /// The region of the last message, for each device that has sent several without a state.
+    /// The region of the last message, for each remembered device that has no state.
     stateless: BTreeMap<Box<str>, Box<str>>,
 }
 
@@ -88,17 +88,26 @@ impl ConnectionDevices {
         }
     }
 
-    /// Notes a further message of a remembered device whose state is not in `region`. Returns
-    /// whether the last such message was for the same region.
+    /// Notes a message for `region` of a device that has no state. Returns whether its last message
+    /// was such a one, too.
     pub(super) fn stays_in(&mut self, region: &str, device: &str) -> bool {
         if (self.stateless.get(device)).is_some_and(|last| **last == *region) {
             return true;
         }
         self.stateless.remove(device);
-        if region.len() <= NAME_BYTES_MAX {
+        let is_remembered = self.known.iter().any(|(_, known)| **known == *device);
+        if is_remembered && region.len() <= NAME_BYTES_MAX {
             self.stateless.insert(device.into(), region.into());
         }
         false
+    }
+
+    /// Notes a message of a device that has a state.
+    pub(super) fn forget_region(&mut self, device: &str) {
+        // A map keeps its memory when its last entry is removed.
+        if self.stateless.remove(device).is_some() && self.stateless.is_empty() {
+            self.stateless = BTreeMap::new();
+        }
     }
 
     /// Reports to the devices' shards that `connection` has ended. `on_purpose`: the client has
@@ -230,6 +239,8 @@ mod tests {
     #[test]
     fn a_device_stays_only_in_the_region_of_its_last_message() {
         let mut devices = ConnectionDevices::default();
+        devices.note(ShardIndex(0), "a");
+        devices.note(ShardIndex(0), "b");
         let long = "x".repeat(NAME_BYTES_MAX + 1);
         for (region, device, stays) in [
             ("hel", "a", false),
@@ -240,8 +251,12 @@ mod tests {
             ("hel", "b", true),
             (&long, "b", false),
             ("hel", "b", false),
+            ("hel", "not remembered", false),
+            ("hel", "not remembered", false),
         ] {
             assert_eq!(devices.stays_in(region, device), stays, "{region} {device}");
         }
+        devices.forget_region("a");
+        assert!(!devices.stays_in("hel", "a") && devices.stays_in("hel", "b"));
     }
 }

@@ -617,7 +617,10 @@ impl<S: ClientStream> Connection<S> {
         let is_feed = publish.topic.as_ref().is_some_and(is_feed);
         let unread_bytes = self.packets.input.len();
         let mut publishing = self.publishing()?;
-        publishing.publications.burst.expect(&publish, unread_bytes);
+        publishing
+            .publications
+            .burst
+            .note_input(&publish, unread_bytes);
         let may_repeat = publishing.may_repeat(&publish);
         if is_feed || may_repeat {
             let publishing = self.publishing()?;

@@ -29,7 +29,7 @@ impl ShardSubmission {
             device: device.key,
             item,
             round: None,
-            places: 1,
+            credits: 1,
             waiter,
         });
         let Some((region, before)) = device.crossing else {
@@ -62,7 +62,7 @@ impl ShardSubmission {
         if self.waits_only_for_room()
             && let ShardSubmission::Fixes(shard, fixes) = self
         {
-            fixes.places = burst.take_places(*shard);
+            fixes.credits = burst.take_credits(*shard);
         }
     }
 

@@ -9,15 +9,13 @@ use crate::log::{self, command::Body};
 /// and the states of more would leave its cache again before their turn.
 pub const PREFETCHED_MAX: usize = 16;
 /// With fewer fixes, the reads cost more than they save.
-const PREFETCHED_MIN: usize = 4;
+pub const PREFETCHED_MIN: usize = 4;
 
 impl ShardState {
     /// Reads the states that the admission needs for fixes of the devices with these keys, of which
-    /// there should be at most [`PREFETCHED_MAX`]. Changes nothing.
+    /// there should be [`PREFETCHED_MIN`] to [`PREFETCHED_MAX`]. Changes nothing.
     pub fn prefetch_for_admission(&self, keys: &[&str]) {
-        if keys.len() >= PREFETCHED_MIN {
-            self.engine.prefetch_for_admission(keys);
-        }
+        self.engine.prefetch_for_admission(keys);
     }
 
     /// Reads the states for the first of `commands`. Changes nothing.
