@@ -1,6 +1,8 @@
 """The overload campaign: the devices send more than the nodes take, which must break nothing."""
 
-from collections.abc import Callable
+import contextlib
+import subprocess
+from collections.abc import Callable, Iterator
 
 from fleet_day.timeline import Span, Timeline
 
@@ -50,3 +52,24 @@ def run(timeline: Timeline, interval_s: int, factors: list[float],
         failures.append(f"the nodes were not back to normal after {NORMAL_S} s")
     return failures + [f"{span.name}: {remarks}" for span, remarks in timeline.phases[first:]
                        if span.disturbances]
+
+
+@contextlib.contextmanager
+def busy_processes(count: int) -> Iterator[None]:
+    """Lets other processes compete for the cores. Each ends at the latest with this one."""
+    loop = "while kill -0 $PPID; do :; done"
+    processes = [subprocess.Popen(["sh", "-c", loop]) for _ in range(count)]
+    try:
+        yield
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()
+
+
+def judge_morning(span: Span, remarks: str, has_ended: bool) -> list[str]:
+    """Returns what the nodes have done wrong in an overloaded morning. They may refuse devices."""
+    failures = [] if has_ended else ["morning: the nodes were not back to normal"]
+    if span.disturbances > span.figures.counts["refused"]:
+        failures.append(f"morning: {remarks}")
+    return failures
