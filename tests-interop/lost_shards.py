@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import paho.mqtt.client as mqtt
 from fleet_api import call, done, drive, get, until
 from light_fleet import light_cluster
+from paho_loop import stop_loop
 from test_history_room import fill, problems
 from test_shard_recovery import is_settled, latitudes, meridian, place, shard
 
@@ -30,7 +31,7 @@ def office(node):
         yield payloads
     finally:
         client.disconnect()
-        client.loop_stop()
+        stop_loop(client)
 
 
 def send(node, payloads, text):

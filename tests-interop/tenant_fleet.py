@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import paho.mqtt.client as mqtt
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from paho_loop import stop_loop
 from plain_node import Node, running, until
 
 PROVIDER_TOKEN = "the-token-of-the-provider"
@@ -164,4 +165,4 @@ class Client:
     def leave(self, with_will: bool = False) -> None:
         reason = mqtt.ReasonCode(PacketTypes.DISCONNECT, identifier=4 if with_will else 0)
         self.paho.disconnect(reason)
-        self.paho.loop_stop()
+        stop_loop(self.paho)

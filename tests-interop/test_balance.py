@@ -13,6 +13,7 @@ import paho.mqtt.client as mqtt
 from conftest import Broker
 from fleet_api import done, get, until
 from light_fleet import light_cluster
+from paho_loop import stop_loop
 
 REGIONS = ["hel", "osl", "tku", "oul"]
 # Enough for a split, and too few for another one.
@@ -44,7 +45,7 @@ def driving(node: Broker, regions: list[str], devices: int) -> Iterator[None]:
         stopped.set()
         driver.join()
         client.disconnect()
-        client.loop_stop()
+        stop_loop(client)
 
 
 def leaders(node: Broker) -> dict[str, int]:

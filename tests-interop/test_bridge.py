@@ -10,6 +10,7 @@ import pytest
 from conftest import free_port
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from paho_loop import stop_loop
 
 WAIT = 30
 
@@ -117,7 +118,7 @@ class Client:
 
     def close(self):
         self.client.disconnect()
-        self.client.loop_stop()
+        stop_loop(self.client)
 
 
 STATE = "$SYS/broker/connection/depot/state"

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import paho.mqtt.client as mqtt
 import pytest
 from conftest import free_port
+from paho_loop import stop_loop
 from plain_node import configured, running, until
 from playwright.sync_api import expect
 from pmtiles_file import file_of_streets
@@ -105,7 +106,7 @@ def test_the_token_opens_no_other_route_and_no_mqtt_connection(node):
             client.connect("127.0.0.1", port)
             client.loop_start()
             assert reasons.get(timeout=60).is_failure
-            client.loop_stop()
+            stop_loop(client)
 
     # Neither the id, nor the token of a user, nor a similar token opens the link.
     for wrong in ["", link_id, ADMIN, token[:-1], token + "A", token.swapcase()]:

@@ -14,6 +14,7 @@ import paho.mqtt.client as mqtt
 import pytest
 from fleet_api import WAIT_S, call, done, get, until
 from light_fleet import configure_cluster, has_voters
+from paho_loop import stop_loop
 
 DAYS, DAY_MS = 40, 86_400_000
 BEGIN_MS = (int(time.time() * 1000) // DAY_MS - DAYS) * DAY_MS
@@ -50,7 +51,7 @@ def purge_logs(nodes):
     for _ in range(1020):
         client.publish("cmd/hel/van/note", "x", qos=1, retain=True).wait_for_publish(WAIT_S)
     client.disconnect()
-    client.loop_stop()
+    stop_loop(client)
     for node in nodes:
         node.process.terminate()
     for node in nodes:

@@ -75,6 +75,8 @@ def test_an_outage_is_corrected_and_a_second_start_keeps_the_changes_of_the_user
         done(first, "DELETE", "fences/ateneum")
         done(first, "POST", "publish", {"topic": "demo/kill-node", "payload": "1"})
         until(lambda: "did not kill node 1" in first.output())
+        # Each vehicle sends at its own pace, so the past is whole only with a later position.
+        until(lambda: get(first, f"devices/hki-1/track?since={speeding['ts'] + 1}")["data"])
         past = f"devices/hki-1/track?{WEEK}&until={speeding['ts']}"
         track = get(first, past)["data"]
     with running_demo(tmp_path, "--nodes=1", "--devices=4") as second:

@@ -13,6 +13,7 @@ from conftest import free_port
 from fleet_api import call, done, get, running, until
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from paho_loop import stop_loop
 from test_bridge import Client
 from test_device_examples import WAIT, programs  # noqa: F401
 from test_jobs import leaders, make_leader
@@ -100,7 +101,7 @@ def asking(node, device, problem_information=1):
 
     yield ask
     client.disconnect()
-    client.loop_stop()
+    stop_loop(client)
 
 
 def messages(office, count):

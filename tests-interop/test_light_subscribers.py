@@ -15,6 +15,7 @@ import pytest
 from conftest import Broker
 from fleet_api import WAIT_S, done, get, until, yard
 from light_fleet import light_cluster
+from paho_loop import stop_loop
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +46,7 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.paho.disconnect()
-        self.paho.loop_stop()
+        stop_loop(self.paho)
 
     def subscribe(self, topic_filter: str, qos: int = 1) -> None:
         self.paho.subscribe(topic_filter, qos)

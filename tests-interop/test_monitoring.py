@@ -14,6 +14,7 @@ from pathlib import Path
 import paho.mqtt.client as mqtt
 import pytest
 from conftest import Broker, free_port, make_certificates
+from paho_loop import stop_loop
 
 PACKAGING = Path(__file__).resolve().parent.parent / "packaging"
 WAIT = 60
@@ -167,7 +168,7 @@ def test_each_panel_shows_data(monitored):
         empty = {name: query for name, query in empty.items() if not prometheus.has_data(query)}
         time.sleep(0.2)
     device.disconnect()
-    device.loop_stop()
+    stop_loop(device)
 
 
 def test_a_healthy_node_has_only_the_alert_of_its_short_certificate(monitored):

@@ -9,6 +9,7 @@ import pytest
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
+from paho_loop import stop_loop
 
 VERSIONS = {"3.1.1": mqtt.MQTTv311, "5.0": mqtt.MQTTv5}
 TRANSPORTS = ["tcp", "tls", "ws", "wss"]
@@ -75,11 +76,11 @@ class Peer:
 
     def leave(self):
         self.client.disconnect()
-        self.client.loop_stop()
+        stop_loop(self.client)
 
     def vanish(self):
         """Closes the socket without DISCONNECT, as after a network failure."""
-        self.client.loop_stop()
+        stop_loop(self.client)
         self.client.socket().close()
 
 
@@ -197,7 +198,7 @@ def test_who_connects_with_the_same_id_takes_over(broker, unique, version):
     first.client.reconnect_delay_set(30, 30)
     second = Peer(broker, unique, version)
     first.ack("disconnect")
-    first.client.loop_stop()
+    stop_loop(first.client)
     second.subscribe(unique)
     second.publish(unique, "x", 1)
     assert second.message().payload == b"x"

@@ -7,6 +7,7 @@ import urllib.request
 import paho.mqtt.client as mqtt
 import pytest
 from conftest import Broker, free_port, make_certificates
+from paho_loop import stop_loop
 
 VERSIONS = {1: "send-proxy", 2: "send-proxy-v2"}
 
@@ -76,7 +77,7 @@ def test_a_client_behind_haproxy_connects_with_its_own_address(proxied, listener
     # The node has accepted another port, that of HAProxy.
     assert own is None or known["address"] == f"127.0.0.1:{own}"
     client.disconnect()
-    client.loop_stop()
+    stop_loop(client)
 
 
 @pytest.mark.parametrize("version", VERSIONS)

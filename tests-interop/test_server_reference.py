@@ -6,6 +6,7 @@ import time
 import paho.mqtt.client as mqtt
 import pytest
 from conftest import Broker, free_port
+from paho_loop import stop_loop
 
 NODES = 3
 WAIT = 60
@@ -91,7 +92,7 @@ def test_a_client_hears_of_the_node_that_leads_its_shard_and_of_the_others_when_
         for node in nodes:
             client, _, reference = connect(node.tcp)
             client.disconnect()
-            client.loop_stop()
+            stop_loop(client)
             references.append(reference)
         address = f"127.0.0.1:{nodes[led_by - 1].tcp}"
         wanted = [None if at + 1 == led_by else address for at in range(NODES)]
@@ -106,16 +107,16 @@ def test_a_client_hears_of_the_node_that_leads_its_shard_and_of_the_others_when_
     client, _, reference = connect(nodes[other].tcp, version=mqtt.MQTTv311)
     assert reference is None
     client.disconnect()
-    client.loop_stop()
+    stop_loop(client)
     client, _, reference = connect(nodes[other].ws, transport="websockets")
     assert reference is None
     client.disconnect()
-    client.loop_stop()
+    stop_loop(client)
 
     client, acks, _ = connect(nodes[other].tcp)
     nodes[other].process.terminate()
     what, reason, reference = acks.get(timeout=WAIT)
-    client.loop_stop()
+    stop_loop(client)
     assert (what, reason.value) == ("disconnect", 0x9C)
     first, *rest = reference.split(" ")
     rest.append(first)

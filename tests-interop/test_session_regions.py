@@ -10,6 +10,7 @@ import pytest
 from conftest import Broker
 from fleet_api import WAIT_S, call, done, get, until
 from light_fleet import light_cluster
+from paho_loop import stop_loop
 
 ADMIN, PASSWORD = "admin", "secret-1"
 MORE = '[auth]\nallow_anonymous = true\n[geo.regions]\n"bus-*" = "osl"\n'
@@ -38,7 +39,7 @@ def connected(node: Broker, name: str, user: str = "", resumes: bool = False) ->
         yield client
     finally:
         client.disconnect()
-        client.loop_stop()
+        stop_loop(client)
 
 
 def command(node: Broker, name: str) -> None:
