@@ -218,6 +218,27 @@ fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
 }
 
 #[test]
+fn a_stall_of_seconds_during_an_overload_ends_no_connection() {
+    for node in [THREE_NODES[0], THREE_NODES[2]] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        // The first node leads the shard, and the last one does not.
+        let fleet = Fleet::start(&sim, 1000, &[node], SECOND);
+        fleet.slow_disks(THREE_NODES, 900 * MS);
+        fleet.run(5 * SECOND);
+        let disks = &fleet.environment.cluster.disks;
+        let lag = |time| THREE_NODES.iter().for_each(|node| disks.lag(*node, time));
+        lag(7 * SECOND);
+        fleet.seen.lock().interval = None;
+        fleet.run(2 * SECOND);
+        lag(0);
+        assert_eq!(fleet.run(4 * SECOND), [0; 0]);
+        fleet.slow_disks(THREE_NODES, 0);
+        fleet.end(6 * SECOND);
+    }
+}
+
+#[test]
 fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);

@@ -366,8 +366,22 @@ impl Shard {
         if let Some(slot) = queue.try_reserve(bytes, credits) {
             return Ok(Some(slot));
         }
-        let reserved = queue.reserve(bytes, credits);
-        self.timeout_without_progress(QUEUE_TIMEOUT, reserved).await
+        let (begun, reserved) = (runtime::now(), queue.reserve(bytes, credits));
+        let slot = self
+            .timeout_without_progress(QUEUE_TIMEOUT, reserved)
+            .await?;
+        if runtime::since(begun) >= overload::QUEUE_LATENCY_MAX {
+            self.machine.unapplied.note_long_wait();
+        }
+        Ok(slot)
+    }
+
+    /// The time limit for a wait that has the limit `usual` unless the shard was overloaded lately.
+    pub(crate) fn timeout_under_load(&self, usual: Duration) -> Duration {
+        match self.machine.unapplied.was_overloaded() {
+            true => COMMAND_TIMEOUT,
+            false => usual,
+        }
     }
 
     /// Runs `work`, which waits for this shard. A slow log only delays it.

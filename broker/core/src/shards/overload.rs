@@ -18,7 +18,7 @@ use super::Shards;
 /// Interval between two measurements.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node is overloaded while commands wait so long for room in a queue.
-const QUEUE_LATENCY_MAX: Duration = Duration::from_millis(250);
+pub(super) const QUEUE_LATENCY_MAX: Duration = Duration::from_millis(250);
 /// Measurements in a row after which the problem begins or ends. The backlog of a failover is
 /// gone sooner.
 const STREAK: u8 = 5;

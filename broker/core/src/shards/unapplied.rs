@@ -18,6 +18,9 @@ use super::redirect::Redirects;
 
 /// A log that has applied nothing for this long counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// For so long after an overload, a log without answers does not count as stalled. Full
+/// processors may stop it for seconds, and thousands of waiting clients would be refused at once.
+const OVERLOAD_WINDOW: Duration = Duration::from_secs(15);
 
 /// The waiters for this node's commands to one shard.
 pub(crate) struct Unapplied {
@@ -40,6 +43,8 @@ struct WaitingCommands {
     waiters: VecDeque<(Instant, Waiter)>,
     /// When the outcome of a command, or of fixes, last became known.
     answered: Instant,
+    /// The end of the last [`OVERLOAD_WINDOW`].
+    grace_until: Option<Instant>,
 }
 
 impl Unapplied {
@@ -49,6 +54,7 @@ impl Unapplied {
                 first: 1,
                 waiters: VecDeque::new(),
                 answered: runtime::now(),
+                grace_until: None,
             }),
             next: watch::channel(1).0,
             answering: Mutex::new(()),
@@ -119,9 +125,24 @@ impl Unapplied {
         }
     }
 
-    /// Time since this node has last learned the outcome of a command, or of fixes.
+    /// Time since this node has last learned the outcome of a command, or of fixes. The grace after
+    /// an overload does not count.
     pub(super) fn time_without_progress(&self) -> Duration {
-        runtime::since(self.waiting.lock().answered)
+        let waiting = self.waiting.lock();
+        let since = waiting.grace_until.unwrap_or(waiting.answered);
+        runtime::since(since.max(waiting.answered))
+    }
+
+    /// Records that a command has waited long for room. That is no overload without answers.
+    pub(super) fn note_long_wait(&self) {
+        let mut waiting = self.waiting.lock();
+        if runtime::since(waiting.answered) < STALL_TIMEOUT {
+            waiting.grace_until = Some(waiting.answered + OVERLOAD_WINDOW);
+        }
+    }
+
+    pub(super) fn was_overloaded(&self) -> bool {
+        Some(runtime::now()) < self.waiting.lock().grace_until
     }
 
     /// Whether the log stands still. One that is slow but makes progress does not.
@@ -245,5 +266,19 @@ mod tests {
         unapplied.give_up_on_publishers();
         assert_eq!(refusals(&late, 1), (vec![], true), "it may be in the log");
         assert_eq!(refusals(&other, 2), (vec![], false));
+    }
+
+    #[test]
+    fn only_a_long_wait_beside_answers_lets_a_log_pause() {
+        let unapplied = Unapplied::new(Arc::default(), Redirects::channel().0);
+        let long_ago = runtime::now().checked_sub(STALL_TIMEOUT);
+        let stall = || unapplied.waiting.lock().answered = long_ago.expect("a machine that runs");
+        stall();
+        unapplied.note_long_wait();
+        assert!(unapplied.is_stalled() && !unapplied.was_overloaded());
+        unapplied.acknowledge(1);
+        unapplied.note_long_wait();
+        stall();
+        assert!(!unapplied.is_stalled() && unapplied.was_overloaded());
     }
 }

@@ -35,7 +35,8 @@ const BATCH_MAX: usize = 512;
 /// Batches shrink down to this size while they take longer than [`BATCH_LATENCY_MAX`].
 const BATCH_MIN: usize = 128;
 /// Under overload, all other work of a node waits for the batches, and has time limits of seconds.
-const BATCH_LATENCY_MAX: Duration = Duration::from_millis(400);
+/// A lower value costs throughput whenever the delay has another cause than the size of a batch.
+const BATCH_LATENCY_MAX: Duration = Duration::from_millis(800);
 /// Maximum size of the messages in one batch, unless the first one alone is larger.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Delay between two attempts.
@@ -85,7 +86,7 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
                 }
                 Err(CommandRefusal::Unavailable | CommandRefusal::Moved) => {}
             }
-            if runtime::since(begun) > RETRY_TIMEOUT {
+            if runtime::since(begun) > of.timeout_under_load(RETRY_TIMEOUT) {
                 break vec![Err(known); batch.len()];
             }
             runtime::sleep(RETRY_DELAY).await;
@@ -126,7 +127,7 @@ async fn receive(
 fn next_count_max(count_max: usize, took: Duration) -> usize {
     match took {
         _ if took > BATCH_LATENCY_MAX => BATCH_MIN.max(count_max / 2),
-        _ if took < BATCH_LATENCY_MAX / 4 => BATCH_MAX.min(count_max * 2),
+        _ if took < BATCH_LATENCY_MAX / 2 => BATCH_MAX.min(count_max * 2),
         _ => count_max,
     }
 }
@@ -266,9 +267,10 @@ pub(super) fn waiter(
 
 /// Waits until a publish is in the log and applied.
 pub(super) async fn outcome(
+    shard: &Shard,
     answer: oneshot::Receiver<Result<Reply, CommandRefusal>>,
 ) -> Result<QuietZone, CommandRefusal> {
-    match runtime::timeout(APPEND_TIMEOUT, answer).await {
+    match runtime::timeout(shard.timeout_under_load(APPEND_TIMEOUT), answer).await {
         // The client is connected elsewhere.
         Ok(Ok(Ok(Reply::Stale))) => Err(CommandRefusal::Unknown),
         Ok(Ok(Ok(Reply::Moved(_)))) => Err(CommandRefusal::Moved),
@@ -283,12 +285,13 @@ type Awaited = Option<oneshot::Receiver<Result<Reply, CommandRefusal>>>;
 
 /// Waits for the outcomes of the publishes in a batch.
 async fn outcomes(
+    shard: &Shard,
     waiting: Vec<Result<Awaited, CommandRefusal>>,
 ) -> Vec<Result<QuietZone, CommandRefusal>> {
     let mut results = Vec::with_capacity(waiting.len());
     for one in waiting {
         results.push(match one {
-            Ok(Some(answer)) => outcome(answer).await,
+            Ok(Some(answer)) => outcome(shard, answer).await,
             Ok(None) => Ok(QuietZone::default()),
             Err(refused) => Err(refused),
         });
@@ -364,7 +367,7 @@ impl Tracking {
             }
             waiting.push(Ok(Some(answer)));
         }
-        outcomes(waiting).await
+        outcomes(shard, waiting).await
     }
 
     /// Reads the device states for the first `items` together, so that the cache misses overlap.

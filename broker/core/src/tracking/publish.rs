@@ -92,6 +92,6 @@ impl Tracking {
             // unknown, because both waits have the same limit.
             let _has_room = has_ended.await;
         }
-        outcome(answer).await
+        outcome(shard, answer).await
     }
 }
