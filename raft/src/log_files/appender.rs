@@ -11,9 +11,7 @@ use std::sync::Arc;
 
 use super::LogFiles;
 use super::compaction::{Compaction, CompactionRoom, CompactionStep};
-use super::format::{
-    FRAME_HEAD_BYTES, HEADER_BYTES, Header, LogRecord, NewFrame, SPARE, WATERMARK, file_name,
-};
+use super::format::{HEADER_BYTES, Header, LogRecord, NewFrame, SPARE, WATERMARK, file_name};
 use super::index::{LogFile, placed};
 use super::recovery::{Recovered, file_numbers};
 use crate::stored_log::LogUpdate;
@@ -164,7 +162,7 @@ impl LogAppender {
                     value,
                     attachment,
                 } => {
-                    frame.push(LogRecord::Entry(group, *index, value));
+                    frame.push_borrowed(LogRecord::Entry(group, *index, value));
                     let Some(attachment) = attachment else {
                         continue;
                     };
@@ -172,7 +170,7 @@ impl LogAppender {
                     frame.push(LogRecord::Holds(group, *index, id));
                     if !self.files.index.read().attachments.contains_key(id) && attached.insert(id)
                     {
-                        frame.push(LogRecord::Attachment(id, &attachment.bytes));
+                        frame.push_borrowed(LogRecord::Attachment(id, &attachment.bytes));
                     }
                 }
                 LogUpdate::Mark(mark, value) => frame.push(LogRecord::Mark(group, *mark, value)),
@@ -194,29 +192,31 @@ impl LogAppender {
         Ok(())
     }
 
-    fn write(&mut self, frame: NewFrame) -> io::Result<()> {
-        let records_bytes = frame.records_bytes();
-        if records_bytes == 0 {
+    fn write(&mut self, frame: NewFrame<'_>) -> io::Result<()> {
+        if frame.records_bytes() == 0 {
             return Ok(());
         }
         if self.newest.end >= self.options.file_bytes && !(self.options.is_lost)() {
             self.begin_next_file()?;
         }
         let newest = &mut self.newest;
-        let bytes = frame.seal(&newest.header, self.next_frame);
-        newest.file.write_all_at(&bytes, newest.end)?;
+        let frame = frame.seal(&newest.header, self.next_frame);
+        let mut frame_bytes = 0;
+        for part in frame.parts() {
+            newest.file.write_all_at(part, newest.end + frame_bytes)?;
+            frame_bytes += part.len() as u64;
+        }
         if self.options.fsync {
-            newest.fill_ahead(bytes.len() as u64, self.options.file_bytes / FILL_STEPS)?;
+            newest.fill_ahead(frame_bytes, self.options.file_bytes / FILL_STEPS)?;
             newest.file.sync_data()?;
             if let Some(watermark) = &self.watermark {
                 watermark.reached(self.next_frame)?;
             }
         }
-        let records = &bytes[FRAME_HEAD_BYTES..][..records_bytes];
-        let records =
-            placed(newest.header.file, newest.end, records).expect("they were just encoded");
+        let records = placed(newest.header.file, newest.end, frame.records());
+        let records = records.expect("they were just encoded");
         self.files.index.write().apply(records);
-        newest.end += bytes.len() as u64;
+        newest.end += frame_bytes;
         self.next_frame += 1;
         Ok(())
     }

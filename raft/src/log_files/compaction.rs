@@ -28,9 +28,9 @@ pub(crate) struct CompactionRoom {
 pub(super) enum CompactionStep {
     Nothing,
     /// Append this frame.
-    Copy(NewFrame),
+    Copy(NewFrame<'static>),
     /// Append this frame, and flush it. Then the file with this number is not needed.
-    Free(NewFrame, u64),
+    Free(NewFrame<'static>, u64),
 }
 
 #[derive(Default)]
@@ -134,7 +134,7 @@ fn copy_entry(
     index: &Index,
     (group, number): (&str, u64),
     file: u64,
-    frame: &mut NewFrame,
+    frame: &mut NewFrame<'_>,
 ) -> io::Result<()> {
     let Some(log) = index.groups.get(group) else {
         return Ok(());

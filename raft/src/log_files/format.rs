@@ -10,6 +10,7 @@
 //! Each use of a file has a new random salt. So neither a frame of an earlier use nor a payload
 //! that a client has shaped like a frame is taken for a frame.
 
+use std::borrow::Cow;
 use std::io::BufRead as _;
 use std::ops::Range;
 
@@ -28,8 +29,12 @@ const MAGIC: &[u8; 8] = b"MRDNLOG1";
 pub(super) const HEADER_BYTES: usize = 36;
 /// Bytes of a frame before its records.
 pub(super) const FRAME_HEAD_BYTES: usize = 24;
+const CHECKSUM_BYTES: usize = 4;
 /// Room that a new frame keeps behind its last record.
 const TAIL_BYTES: usize = 1 << 10;
+/// From this length on, a value gets a write of its own instead of a copy. The copy would need new
+/// pages from the system, and the entries of all groups would wait for them.
+pub(super) const BORROWED_BYTES_MIN: usize = 256 << 10;
 /// Bytes of a record beside its name and its value.
 pub(super) const RECORD_HEAD_BYTES: usize = 17;
 /// The first byte of each salt. It is rare in payloads, so the search for frames is fast.
@@ -76,12 +81,12 @@ impl Header {
         for number in [self.file, self.first_frame, self.salt] {
             bytes.put_u64_le(number);
         }
-        append_checksum(&mut bytes);
+        bytes.put_u32_le(crc32fast::hash(&bytes));
         bytes
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Header> {
-        let mut fields = checked(bytes, HEADER_BYTES - 4)?.strip_prefix(MAGIC)?;
+        let mut fields = checked(bytes, HEADER_BYTES - CHECKSUM_BYTES)?.strip_prefix(MAGIC)?;
         Some(Header {
             file: fields.get_u64_le(),
             first_frame: fields.get_u64_le(),
@@ -101,7 +106,7 @@ impl Header {
         Some(ValidFrame {
             number,
             records: &content[FRAME_HEAD_BYTES..],
-            length: content.len() + 4,
+            length: content.len() + CHECKSUM_BYTES,
         })
     }
 
@@ -115,11 +120,6 @@ impl Header {
         }
         false
     }
-}
-
-fn append_checksum(bytes: &mut Vec<u8>) {
-    let checksum = crc32fast::hash(bytes);
-    bytes.put_u32_le(checksum);
 }
 
 /// The first `length` bytes, if their checksum follows them.
@@ -145,13 +145,20 @@ pub(super) enum LogRecord<'a> {
 }
 
 impl<'a> LogRecord<'a> {
-    /// Takes a record from the beginning of `bytes`. Returns it with its value, which are the last
-    /// bytes that it took.
-    pub(super) fn take(bytes: &mut &'a [u8]) -> Option<(LogRecord<'a>, &'a [u8])> {
+    /// Takes a record from the beginning of `bytes`. If they end before its value, they continue
+    /// with `next_part`. Returns the record with its length, and its value, which is its end.
+    pub(super) fn take(
+        bytes: &mut &'a [u8],
+        next_part: impl FnOnce() -> Option<&'a [u8]>,
+    ) -> Option<(LogRecord<'a>, usize, &'a [u8])> {
         let (mut head, rest) = bytes.split_at_checked(RECORD_HEAD_BYTES)?;
         let (kind, number) = (head.get_u8(), head.get_u64_le());
-        let (name, rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
-        let (value, rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
+        let (name, mut rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
+        let value_bytes = head.get_u32_le() as usize;
+        if rest.is_empty() && value_bytes > 0 {
+            rest = next_part()?;
+        }
+        let (value, rest) = rest.split_at_checked(value_bytes)?;
         let name = str::from_utf8(name).ok()?;
         let record = match kind {
             1 => LogRecord::Entry(name, number, value),
@@ -164,60 +171,116 @@ impl<'a> LogRecord<'a> {
             _ => return None,
         };
         *bytes = rest;
-        Some((record, value))
+        Some((record, RECORD_HEAD_BYTES + name.len() + value.len(), value))
+    }
+
+    /// The kind, the name, the number and the value.
+    fn fields(self) -> (u8, &'a str, u64, Cow<'a, [u8]>) {
+        match self {
+            LogRecord::Entry(group, index, value) => (1, group, index, value.into()),
+            LogRecord::Holds(group, index, id) => (2, group, index, id.as_bytes().into()),
+            LogRecord::Attachment(id, value) => (3, id, 0, value.into()),
+            LogRecord::Mark(group, mark, value) => (4, group, mark as u64, value.into()),
+            LogRecord::Remove(group, range) => (
+                5,
+                group,
+                range.start,
+                range.end.to_le_bytes().to_vec().into(),
+            ),
+            LogRecord::Delete(group) => (6, group, 0, Cow::default()),
+            LogRecord::FirstFile(number) => (7, "", number, Cow::default()),
+        }
     }
 }
 
 /// The records of the next frame.
-pub(super) struct NewFrame(Vec<u8>);
+pub(super) struct NewFrame<'a> {
+    /// The bytes before `last`. Large values are borrowed.
+    earlier: Vec<Cow<'a, [u8]>>,
+    last: Vec<u8>,
+}
 
-impl NewFrame {
+impl<'a> NewFrame<'a> {
     pub(super) fn new() -> Self {
-        let mut bytes = Vec::with_capacity(4096);
-        bytes.resize(FRAME_HEAD_BYTES, 0);
-        NewFrame(bytes)
+        let mut last = Vec::with_capacity(4096);
+        last.resize(FRAME_HEAD_BYTES, 0);
+        let earlier = Vec::new();
+        NewFrame { earlier, last }
     }
 
     /// The length of the records so far.
     pub(super) fn records_bytes(&self) -> usize {
-        self.0.len() - FRAME_HEAD_BYTES
+        let earlier: usize = self.earlier.iter().map(|part| part.len()).sum();
+        earlier + self.last.len() - FRAME_HEAD_BYTES
     }
 
+    /// Adds a copy of `record`.
     pub(super) fn push(&mut self, record: LogRecord<'_>) {
-        match record {
-            LogRecord::Entry(group, index, value) => self.put(1, group, index, value),
-            LogRecord::Holds(group, index, id) => self.put(2, group, index, id.as_bytes()),
-            LogRecord::Attachment(id, value) => self.put(3, id, 0, value),
-            LogRecord::Mark(group, mark, value) => self.put(4, group, mark as u64, value),
-            LogRecord::Remove(group, range) => {
-                self.put(5, group, range.start, &range.end.to_le_bytes());
-            }
-            LogRecord::Delete(group) => self.put(6, group, 0, &[]),
-            LogRecord::FirstFile(number) => self.put(7, "", number, &[]),
-        }
+        let value = self.begin(record);
+        self.copy(&value);
     }
 
-    fn put(&mut self, kind: u8, name: &str, number: u64, value: &[u8]) {
-        self.0.put_u8(kind);
-        self.0.put_u64_le(number);
+    /// Adds `record`, and copies its value only if that is small.
+    pub(super) fn push_borrowed(&mut self, record: LogRecord<'a>) {
+        let value = self.begin(record);
+        if value.len() < BORROWED_BYTES_MIN {
+            return self.copy(&value);
+        }
+        let before = std::mem::take(&mut self.last);
+        self.earlier.extend([Cow::Owned(before), value]);
+    }
+
+    /// Adds all of `record` except its value, and returns the value.
+    fn begin<'r>(&mut self, record: LogRecord<'r>) -> Cow<'r, [u8]> {
+        let (kind, name, number, value) = record.fields();
+        self.last.put_u8(kind);
+        self.last.put_u64_le(number);
         for length in [name.len(), value.len()] {
             let length = u32::try_from(length).expect("a message between nodes is far smaller");
-            self.0.put_u32_le(length);
+            self.last.put_u32_le(length);
         }
-        // Otherwise a mark or the checksum behind a large value would copy the whole frame.
-        self.0.reserve(name.len() + value.len() + TAIL_BYTES);
-        self.0.extend_from_slice(name.as_bytes());
-        self.0.extend_from_slice(value);
+        self.last.extend_from_slice(name.as_bytes());
+        value
     }
 
-    /// The bytes of the frame `number` in the file with `header`.
-    pub(super) fn seal(mut self, header: &Header, number: u64) -> Vec<u8> {
+    fn copy(&mut self, value: &[u8]) {
+        // Otherwise a mark or the checksum behind a long value would copy the whole frame.
+        self.last.reserve(value.len() + TAIL_BYTES);
+        self.last.extend_from_slice(value);
+    }
+
+    /// Makes this the frame `number` in the file with `header`.
+    pub(super) fn seal(self, header: &Header, number: u64) -> SealedFrame<'a> {
         let fields = [header.salt, number, self.records_bytes() as u64];
-        let mut head = &mut self.0[..FRAME_HEAD_BYTES];
+        let mut parts = self.earlier;
+        parts.push(Cow::Owned(self.last));
+        let mut head = &mut parts[0].to_mut()[..FRAME_HEAD_BYTES];
         for field in fields {
             head.put_u64_le(field);
         }
-        append_checksum(&mut self.0);
-        self.0
+        let mut checksum = crc32fast::Hasher::new();
+        parts.iter().for_each(|part| checksum.update(part));
+        let last = parts.len() - 1;
+        parts[last].to_mut().put_u32_le(checksum.finalize());
+        SealedFrame(parts)
+    }
+}
+
+/// The bytes of a whole frame, in one part, and in two more for each borrowed value.
+pub(super) struct SealedFrame<'a>(Vec<Cow<'a, [u8]>>);
+
+impl SealedFrame<'_> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|part| &part[..])
+    }
+
+    /// The parts without the head of the frame and without its checksum.
+    pub(super) fn records(&self) -> impl Iterator<Item = &[u8]> {
+        let last = self.0.len() - 1;
+        self.parts().enumerate().map(move |(at, part)| {
+            let head = if at == 0 { FRAME_HEAD_BYTES } else { 0 };
+            let checksum = if at == last { CHECKSUM_BYTES } else { 0 };
+            &part[head..part.len() - checksum]
+        })
     }
 }

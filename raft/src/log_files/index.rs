@@ -53,23 +53,27 @@ pub(super) struct Index {
     pub(super) first_file: u64,
 }
 
-/// Decodes the records of the frame at `offset` of `file`. `None` if they are invalid.
-pub(super) fn placed(
+/// Decodes the records of the frame at `offset` of `file`. `None` if they are invalid. A part
+/// begins with a record, or with the value of one.
+pub(super) fn placed<'a>(
     file: u64,
     offset: u64,
-    records: &[u8],
-) -> Option<Vec<(LogRecord<'_>, ValuePlace)>> {
-    let (mut rest, mut found) = (records, Vec::new());
-    while !rest.is_empty() {
-        let (record, value) = LogRecord::take(&mut rest)?;
-        let before = FRAME_HEAD_BYTES + records.len() - rest.len() - value.len();
-        let place = ValuePlace {
-            file,
-            offset: offset + before as u64,
-            length: u32::try_from(value.len()).ok()?,
-            checksum: crc32fast::hash(value),
-        };
-        found.push((record, place));
+    parts: impl IntoIterator<Item = &'a [u8]>,
+) -> Option<Vec<(LogRecord<'a>, ValuePlace)>> {
+    let (mut parts, mut found) = (parts.into_iter(), Vec::new());
+    let mut end = offset + FRAME_HEAD_BYTES as u64;
+    while let Some(mut rest) = parts.next() {
+        while !rest.is_empty() {
+            let (record, record_bytes, value) = LogRecord::take(&mut rest, || parts.next())?;
+            end += record_bytes as u64;
+            let place = ValuePlace {
+                file,
+                offset: end - value.len() as u64,
+                length: u32::try_from(value.len()).ok()?,
+                checksum: crc32fast::hash(value),
+            };
+            found.push((record, place));
+        }
     }
     Some(found)
 }

@@ -151,7 +151,7 @@ fn replay(
             }
             break;
         };
-        let records = placed(header.file, offset as u64, frame.records);
+        let records = placed(header.file, offset as u64, [frame.records]);
         index.apply(records.ok_or_else(|| damaged(header.file, offset))?);
         last = Some((offset as u64, &rest[..frame.length]));
         offset += frame.length;

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::format::{HEADER_BYTES, SPARE, file_name};
+use super::format::{
+    BORROWED_BYTES_MIN, HEADER_BYTES, Header, LogRecord, NewFrame, SPARE, file_name,
+};
 use super::recovery::file_numbers;
 use super::{AppendOptions, CompactionRoom, LogAppender, WATERMARK, recover};
 use crate::attachment::Attachment;
@@ -307,4 +309,43 @@ fn most_frames_of_a_new_file_do_not_change_its_length() {
     }
     lengths.dedup();
     assert!(lengths.len() < 25, "{lengths:?}");
+}
+
+#[test]
+fn a_large_value_is_not_copied_and_its_frame_has_the_same_bytes() {
+    let (header, large) = (Header::new(1, 1), vec![7; BORROWED_BYTES_MIN]);
+    let (mut copied, mut borrowed) = (NewFrame::new(), NewFrame::new());
+    for value in [&large[..], b"small", &large, &large] {
+        copied.push(LogRecord::Entry("hel", 3, value));
+        borrowed.push_borrowed(LogRecord::Entry("hel", 3, value));
+    }
+    let [copied, borrowed] = [copied, borrowed].map(|frame| frame.seal(&header, 1));
+    let parts = Vec::from_iter(borrowed.parts());
+    let is_borrowed = |part: &&&[u8]| part.as_ptr() == large.as_ptr();
+    assert_eq!(parts.iter().filter(is_borrowed).count(), 3);
+    assert!(copied.parts().eq([&parts.concat()[..]]));
+}
+
+#[test]
+fn large_values_are_read_from_every_place_in_a_frame_also_after_a_kill() {
+    let large = |index| entry(index, 0, &vec![index as u8; BORROWED_BYTES_MIN]);
+    let attached = LogUpdate::Entry {
+        index: 0,
+        value: vec![1].into(),
+        attachment: Some(Arc::new(Attachment::new(
+            vec![9; BORROWED_BYTES_MIN].into(),
+        ))),
+    };
+    let mut subject = Subject::new(options(true));
+    subject.append(&[("hel", large(0))]);
+    subject.append(&[
+        ("hel", large(1)),
+        ("hel", large(2)),
+        ("gone", LogUpdate::Delete),
+        ("fences", attached),
+        ("hel", entry(3, 0, b"small")),
+        ("hel", large(4)),
+        ("hel", LogUpdate::Mark(Mark::Vote, Bytes::new())),
+    ]);
+    subject.check();
 }
