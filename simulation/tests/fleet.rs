@@ -11,6 +11,7 @@ use meridian_simulation::clients::{Client, Environment, Received, connect_packet
 use meridian_simulation::layout::{Layout, THREE_NODES};
 use meridian_simulation::sim::{CLIENTS, Clock, EPOCH_MS, MS, Nanos, SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use crate::support::{environment, environment_with};
 
@@ -217,25 +218,85 @@ fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
     fleet.end(SECOND);
 }
 
+/// Overloads the cluster through `node`. Then the trackers park, and all logs stand still for
+/// `stall`. Returns 6 s later.
+fn stall_during_overload(sim: &Arc<Sim>, node: u64, stall: Nanos) -> Fleet {
+    let fleet = Fleet::start(sim, 1000, &[node], SECOND);
+    fleet.slow_disks(THREE_NODES, 900 * MS);
+    fleet.run(5 * SECOND);
+    let disks = &fleet.environment.cluster.disks;
+    let lag = |time| THREE_NODES.iter().for_each(|node| disks.lag(*node, time));
+    lag(stall);
+    fleet.seen.lock().interval = None;
+    fleet.run(2 * SECOND);
+    lag(0);
+    assert_eq!(fleet.run(4 * SECOND), [0; 0]);
+    fleet
+}
+
 #[test]
 fn a_stall_of_seconds_during_an_overload_ends_no_connection() {
+    // The first node leads the shard, and the last one does not.
     for node in [THREE_NODES[0], THREE_NODES[2]] {
         let sim = Sim::new(1);
         let _guard = SimRuntime::enter(&sim);
-        // The first node leads the shard, and the last one does not.
-        let fleet = Fleet::start(&sim, 1000, &[node], SECOND);
-        fleet.slow_disks(THREE_NODES, 900 * MS);
-        fleet.run(5 * SECOND);
-        let disks = &fleet.environment.cluster.disks;
-        let lag = |time| THREE_NODES.iter().for_each(|node| disks.lag(*node, time));
-        lag(7 * SECOND);
-        fleet.seen.lock().interval = None;
-        fleet.run(2 * SECOND);
-        lag(0);
-        assert_eq!(fleet.run(4 * SECOND), [0; 0]);
+        let fleet = stall_during_overload(&sim, node, 7 * SECOND);
         fleet.slow_disks(THREE_NODES, 0);
         fleet.end(6 * SECOND);
     }
+}
+
+#[test]
+fn clients_are_refused_when_a_stall_outlasts_the_window_after_an_overload() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = stall_during_overload(&sim, THREE_NODES[2], 120 * SECOND);
+    fleet.run(6 * SECOND);
+    assert_eq!(fleet.seen.lock().ended_connections, 0);
+    // After the window of 15 s come the usual limits: 5 s for room, and 3 s for the last batch.
+    fleet.run(14 * SECOND);
+    assert_eq!(fleet.seen.lock().ended_connections, 1000);
+    fleet.environment.cluster.end();
+}
+
+#[test]
+fn a_subscribe_waits_for_the_earlier_publishes_of_its_client_while_the_log_is_only_slow() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = Fleet::connect(environment(&sim), 0, THREE_NODES, SECOND);
+    let (environment, (report, mut reported)) = (fleet.environment.clone(), oneshot::channel());
+    let talk = async move {
+        let connect = connect_packet("late", true, 0, None);
+        let opened = Client::open(&environment, THREE_NODES[2], connect).await;
+        let (mut client, _) = opened.expect("the node serves");
+        for node in THREE_NODES {
+            environment.cluster.disks.slow(*node, 1700 * MS);
+        }
+        // The second publish waits for the entry of the first one.
+        for state in ["old", "new"] {
+            let publish = publish_packet("state", state, QoS::AtMostOnce, true, None, false);
+            client.send(&publish);
+            environment.cluster.sim.sleep(50 * MS).await;
+        }
+        let (begun, mut received) = (environment.cluster.sim.now(), Vec::new());
+        let (filters, keep) = (["state".to_owned()], |_: &mut _, it| received.push(it));
+        assert!(client.subscribe(&filters, QoS::AtMostOnce, keep).await);
+        let waited = environment.cluster.sim.now() - begun;
+        while let Received::Packet(packet) = client.receive(begun + waited + 5 * SECOND).await {
+            received.push(packet);
+        }
+        report.send((waited, received)).expect("the test waits");
+    };
+    sim.spawn(CLIENTS, talk.boxed());
+    fleet.run(20 * SECOND);
+    let (waited, received) = reported.try_recv().expect("the client has ended");
+    let [Packet::Publish(retained)] = &received[..] else {
+        panic!("{} packets", received.len());
+    };
+    assert_eq!(retained.payload, "new");
+    assert!(waited > 3 * SECOND, "not above the time limit: {waited} ns");
+    fleet.slow_disks(THREE_NODES, 0);
+    fleet.end(SECOND);
 }
 
 #[test]

@@ -44,7 +44,7 @@ struct WaitingCommands {
     /// When the outcome of a command, or of fixes, last became known.
     answered: Instant,
     /// The end of the last [`OVERLOAD_WINDOW`].
-    grace_until: Option<Instant>,
+    overloaded_until: Option<Instant>,
 }
 
 impl Unapplied {
@@ -54,7 +54,7 @@ impl Unapplied {
                 first: 1,
                 waiters: VecDeque::new(),
                 answered: runtime::now(),
-                grace_until: None,
+                overloaded_until: None,
             }),
             next: watch::channel(1).0,
             answering: Mutex::new(()),
@@ -125,11 +125,11 @@ impl Unapplied {
         }
     }
 
-    /// Time since this node has last learned the outcome of a command, or of fixes. The grace after
-    /// an overload does not count.
+    /// Time since this node has last learned the outcome of a command, or of fixes. An
+    /// [`OVERLOAD_WINDOW`] does not count.
     pub(super) fn time_without_progress(&self) -> Duration {
         let waiting = self.waiting.lock();
-        let since = waiting.grace_until.unwrap_or(waiting.answered);
+        let since = waiting.overloaded_until.unwrap_or(waiting.answered);
         runtime::since(since.max(waiting.answered))
     }
 
@@ -137,12 +137,12 @@ impl Unapplied {
     pub(super) fn note_long_wait(&self) {
         let mut waiting = self.waiting.lock();
         if runtime::since(waiting.answered) < STALL_TIMEOUT {
-            waiting.grace_until = Some(waiting.answered + OVERLOAD_WINDOW);
+            waiting.overloaded_until = Some(waiting.answered + OVERLOAD_WINDOW);
         }
     }
 
     pub(super) fn was_overloaded(&self) -> bool {
-        Some(runtime::now()) < self.waiting.lock().grace_until
+        Some(runtime::now()) < self.waiting.lock().overloaded_until
     }
 
     /// Whether the log stands still. One that is slow but makes progress does not.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use meridian_base::runtime;
 use meridian_geo_engine::QuietZone;
 use meridian_proto::NodeId;
@@ -268,9 +269,14 @@ pub(super) fn waiter(
 /// Waits until a publish is in the log and applied.
 pub(super) async fn outcome(
     shard: &Shard,
-    answer: oneshot::Receiver<Result<Reply, CommandRefusal>>,
+    mut answer: oneshot::Receiver<Result<Reply, CommandRefusal>>,
 ) -> Result<QuietZone, CommandRefusal> {
-    match runtime::timeout(shard.timeout_under_load(APPEND_TIMEOUT), answer).await {
+    // The publishes of a batch are answered together, so only the first one needs a time limit.
+    let answered = match (&mut answer).now_or_never() {
+        Some(answered) => Ok(answered),
+        None => runtime::timeout(shard.timeout_under_load(APPEND_TIMEOUT), answer).await,
+    };
+    match answered {
         // The client is connected elsewhere.
         Ok(Ok(Ok(Reply::Stale))) => Err(CommandRefusal::Unknown),
         Ok(Ok(Ok(Reply::Moved(_)))) => Err(CommandRefusal::Moved),
