@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -172,7 +173,9 @@ def main() -> None:
         except queue.Empty:
             continue
     client.disconnect()
-    client.loop_stop()
+    # paho raises this error if its thread ends during the call, which the disconnection causes.
+    with suppress(AttributeError):
+        client.loop_stop()
 
 
 if __name__ == "__main__":
