@@ -1,6 +1,7 @@
 //! The recorded traces give the same results in any order of arrival.
 //!
-//! `MERIDIAN_LONG=1` takes all devices of each trace, and more seeds.
+//! `MERIDIAN_LONG=1` takes more seeds, and all devices of each trace except `austin_bus`. Of that
+//! trace, `PROPTEST_RNG_SEED` chooses up to four, so each night has other ones.
 #![allow(clippy::print_stdout, reason = "figures for runs by hand")]
 
 use std::collections::BTreeMap;
@@ -75,14 +76,23 @@ pub(super) fn read_trace(name: &str) -> BTreeMap<String, Vec<Fix>> {
             .iter_mut()
             .for_each(|fix| *fix = first.entry(fix.ts_ms).or_insert(fix.clone()).clone());
     }
-    let step = if is_long() {
-        1
-    } else {
-        devices
-            .len()
-            .div_ceil(if name == "austin_bus" { 2 } else { 9 })
-    };
-    devices.into_iter().step_by(step).collect()
+    let (first, step) = selection(name, devices.len());
+    devices.into_iter().skip(first).step_by(step).collect()
+}
+
+/// The first device of a trace that is taken, and the step to each further one.
+fn selection(trace: &str, devices: usize) -> (usize, usize) {
+    match (is_long(), trace) {
+        (false, "austin_bus") => (0, devices.div_ceil(2)),
+        (false, _) => (0, devices.div_ceil(9)),
+        // The average device of this trace spans a year, and each hour of it has figures.
+        (true, "austin_bus") => {
+            let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().unwrap());
+            let step = devices.div_ceil(4);
+            (fastrand::Rng::with_seed(seed).usize(..step), step)
+        }
+        (true, _) => (0, 1),
+    }
 }
 
 pub(super) fn read_fences(files: &[&str]) -> Vec<(String, String)> {
