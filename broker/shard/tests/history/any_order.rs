@@ -258,7 +258,14 @@ fn send_all(fleet: &mut Fleet, devices: &BTreeMap<String, Vec<Fix>>, arrival: Ar
 }
 
 fn holds_for(trace: &str, fences: &[&str]) {
-    let right = holds_for_devices(trace, &read_trace(trace), &read_fences(fences));
+    let mut devices = read_trace(trace);
+    // A fix that is more than a year older than the last one counts as a wrong clock, and gets the
+    // time of its arrival. So its result depends on the order.
+    for fixes in devices.values_mut() {
+        let newest_ms = fixes.iter().map(|fix| fix.ts_ms).max().unwrap();
+        fixes.retain(|fix| fix.ts_ms >= newest_ms - 365 * DAY_MS);
+    }
+    let right = holds_for_devices(trace, &devices, &read_fences(fences));
     assert_eq!(right.corrections(), [] as [&v1::Correction; 0]);
 }
 
