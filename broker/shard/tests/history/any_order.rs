@@ -261,7 +261,7 @@ fn holds_for(trace: &str, fences: &[&str]) {
     let mut devices = read_trace(trace);
     // A fix that is more than a year older than the last one counts as a wrong clock, and gets the
     // time of its arrival. So its result depends on the order.
-    for fixes in devices.values_mut() {
+    for fixes in devices.values_mut().filter(|_| is_long()) {
         let newest_ms = fixes.iter().map(|fix| fix.ts_ms).max().unwrap();
         fixes.retain(|fix| fix.ts_ms >= newest_ms - 365 * DAY_MS);
     }
