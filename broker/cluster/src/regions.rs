@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 
 use super::copies::{Copies, copies_of, is_session_shard};
 use super::groups::LocalGroups;
-use super::members::{GroupPlacer, voters};
+use super::members::GroupPlacer;
+use super::placement_rule::voters;
 
 /// Interval between two checks while a region is moving.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);

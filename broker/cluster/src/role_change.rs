@@ -12,8 +12,8 @@ use meridian_shard::{MetaReply, MetaState, log};
 
 use super::copies::{Copies, is_session_shard, light_nodes};
 use super::member::Member;
-use super::members::Voting;
 use super::meta_log::entry_of;
+use super::placement_rule::Voting;
 
 /// How long this node waits until its copy of the meta group has a new role.
 const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);

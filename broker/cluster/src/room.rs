@@ -15,8 +15,8 @@ use meridian_proto::NodeId;
 use meridian_shard::MetaState;
 
 use super::copies::{Copies, copies_of, is_session_shard};
-use super::members::voters;
 use super::no_room::{self, candidates, without_room};
+use super::placement_rule::voters;
 use super::regions::RegionShards;
 use super::requests::ReportCall;
 use super::shard_reports::history_bytes;
