@@ -6,6 +6,7 @@ mod defects;
 mod devices;
 mod fleet;
 mod jobs;
+mod leaders;
 mod operators;
 mod outages;
 mod rules;

@@ -8,7 +8,7 @@ use meridian_proto::raft::v1::group_request::Body as Request;
 use meridian_proto::raft::v1::group_response::Body as Response;
 use openraft::alias::VoteOf;
 use openraft::entry::RaftEntry as _;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
 use openraft::{Raft, Snapshot, SnapshotMeta};
 use prost::Message as _;
 use tokio::sync::Mutex;
@@ -128,9 +128,8 @@ impl RpcTarget {
                 Ok(Response::Ballot(messages::vote_response_to_wire(&answer)))
             }
             Request::TransferLeader(transfer) => {
-                let taken = raft
-                    .handle_transfer_leader(messages::transfer_from_wire(&transfer)?)
-                    .await?;
+                let transfer = self.without_stored_entry(messages::transfer_from_wire(&transfer)?);
+                let taken = raft.handle_transfer_leader(transfer).await?;
                 if let Err(reason) = &taken {
                     tracing::info!(group = self.group, %reason, "Could not take over the leadership");
                 }
@@ -145,6 +144,21 @@ impl RpcTarget {
             Request::SnapshotChunk(chunk) => self.chunk(chunk).await,
             Request::SnapshotEnd(end) => self.end(end).await,
         }
+    }
+
+    /// openraft lets a successor wait until it has flushed the last entry of the leader, but counts
+    /// only the flushes since the start. After a restart, it would wait in vain for an entry that
+    /// is in the log already, and the group would have no leader until the next election.
+    fn without_stored_entry(
+        &self,
+        transfer: TransferLeaderRequest<Types>,
+    ) -> TransferLeaderRequest<Types> {
+        let flushed = self.raft.watch_log_progress().get();
+        let has_flushed_entries = flushed.is_some_and(|flushed| flushed.last_log_id.is_some());
+        if has_flushed_entries || self.checks.log.last().as_ref() < transfer.last_log_id() {
+            return transfer;
+        }
+        TransferLeaderRequest::new(*transfer.from_leader(), *transfer.to_node_id(), None)
     }
 
     fn has_room_for_tables(&self) -> bool {
