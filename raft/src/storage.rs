@@ -201,6 +201,17 @@ impl Storage {
         ));
     }
 
+    /// Flushes the states while the groups still run, so that [`Storage::close`] has little left to
+    /// write. Blocks. Does nothing without ample space, because a failed flush stops all writes.
+    pub fn prepare_close(&self) {
+        if !self.space.is_tight()
+            && !self.space.notice_loss()
+            && let Err(error) = self.flush_states()
+        {
+            tracing::warn!(%error, "Could not flush the states before the stop");
+        }
+    }
+
     /// Flushes everything, so that the next start has nothing to replay. Call it after the groups
     /// are shut down. Ends the process if the [directory is lost](Space::is_lost).
     pub fn close(self) {

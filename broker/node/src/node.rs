@@ -199,6 +199,10 @@ impl Node {
         stored_audit::store_last(&self.cluster, LAST_AUDIT_TIMEOUT).await;
         self.cluster.vitals.announce_stop();
         meridian_cluster::hand_over_leads(&self.cluster.placer, half_of_the_rest()).await;
+        // Full memory tables take seconds to write, and so do thousands of connections to end.
+        if let Some(storage) = self.cluster.groups.backend.storage().cloned() {
+            let _awaited_by_close = tokio::task::spawn_blocking(move || storage.prepare_close());
+        }
         for session in self.broker.registry.all() {
             session.end(ReasonCode::ServerShuttingDown);
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use meridian_proto::raft::v1;
 use prost::Message as _;
-use rocksdb::WriteBatch;
+use rocksdb::{IteratorMode, WriteBatch};
 
 use super::keys::FORMAT_KEY;
 use super::log_tables::{self, LogTables};
@@ -53,7 +53,12 @@ pub(crate) fn move_logs(
     let groups = LogTables(&store.db).groups()?;
     let deletions = groups.iter().map(|group| (&**group, &LogUpdate::Delete));
     log_tables::add_to_batch(store, &mut batch, deletions).map_err(io::Error::other)?;
-    batch.delete_range_cf(&store.column(Family::Log), &[][..], &END[..]);
+    // In a new store, the deletion alone would become a table, for which the next start would wait.
+    let log = store.column(Family::Log);
+    let mut rows = store.db.iterator_cf(&log, IteratorMode::Start);
+    if rows.next().is_some() {
+        batch.delete_range_cf(&log, &[][..], &END[..]);
+    }
     store.write_logged(batch, true)?;
     appender.start_watermark()?;
     tracing::info!(bytes, "Moved the Raft log from RocksDB to log files");
@@ -104,7 +109,7 @@ fn change_of(stored: StoredEntry<'_>) -> io::Result<LogUpdate> {
 }
 
 /// Frees the disk space of the rows that a move has deleted. RocksDB does not compact a column
-/// family without writes by itself.
+/// family without writes by itself. This waits for the compactions of all other column families.
 pub(crate) fn free_moved_rows(store: &Database) {
     if table_bytes(store) > 0 {
         let log = store.column(Family::Log);

@@ -116,6 +116,12 @@ fn has_log_files(storage: &Storage) -> bool {
     true
 }
 
+fn table_count(storage: &Storage, column: Family) -> usize {
+    let store = &storage.inner;
+    let metadata = (store.db).get_column_family_metadata_cf(&store.column(column));
+    metadata.file_count
+}
+
 /// A store that has moved its logs, with the entries up to 10.
 async fn moved(path: &Path) -> Storage {
     fill(&open_with_tables(path), 100).await;
@@ -150,6 +156,31 @@ async fn logs_move_to_files_at_the_start() {
     assert_eq!(commands, [3, 5, 6, 7, 9, 10]);
     drop(storage);
     assert_whole(&open(folder.path()).unwrap(), 11, 100);
+}
+
+#[test]
+fn a_new_store_leaves_no_table_of_logs_that_its_next_start_would_compact() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = open(folder.path()).unwrap();
+    storage.flush_states().unwrap();
+    assert_eq!(table_count(&storage, Family::Log), 0);
+}
+
+#[test]
+fn the_states_are_flushed_ahead_of_the_close_unless_the_disk_is_nearly_full() {
+    for (free, tables) in [(8 << 30, 1), (700 << 20, 0)] {
+        let (folder, total) = (tempfile::tempdir().unwrap(), 10 << 30);
+        let options = StorageOptions {
+            min_free: Some(1 << 30),
+            measure: Arc::new(move |_| Ok(Volume { total, free })),
+            ..StorageOptions::default()
+        };
+        let storage = Storage::open(folder.path(), options).unwrap();
+        let writes = StateWrites::with_capacity(0);
+        writes.commit(&storage, "hel", b"applied").unwrap();
+        storage.prepare_close();
+        assert_eq!(table_count(&storage, Family::State), tables);
+    }
 }
 
 #[tokio::test]
