@@ -284,6 +284,42 @@ fn a_power_cut_takes_at_most_the_frame_that_was_being_written_also_in_a_reused_f
 }
 
 #[test]
+fn a_power_cut_takes_all_parts_of_a_frame_with_large_values_or_none() {
+    let (mut subject, file_bytes) = (Subject::new(options(true)), 4 << 20);
+    subject.options.file_bytes = file_bytes;
+    subject.restart();
+    subject.append(&[("hel", entry(0, 0, b"kept"))]);
+    let (before, model) = (subject.image(), subject.model.clone());
+    let large = |index| entry(index, 0, &vec![index as u8; BORROWED_BYTES_MIN]);
+    let small = entry(2, 0, b"between");
+    subject.append(&[("hel", large(1)), ("hel", small), ("hel", large(3))]);
+    let newest = file_name(*subject.file_numbers().last().unwrap());
+    let written = &subject.image()[&newest];
+    let mut old = before[&newest].clone();
+    old.resize(written.len(), 0);
+    let differs = |at: &usize| old[*at] != written[*at];
+    let first = (0..old.len()).find(differs).unwrap();
+    let end = (0..old.len()).rfind(differs).unwrap() + 1;
+    // The disk may keep the parts in any order.
+    let cuts = [
+        first + 1,
+        first + 4096,
+        (first + end) / 2,
+        end - 4096,
+        end - 1,
+    ];
+    for lost in cuts.into_iter().flat_map(|cut| [first..cut, cut..end]) {
+        let (mut image, mut file) = (before.clone(), written.clone());
+        file[lost.clone()].copy_from_slice(&old[lost]);
+        image.insert(newest.clone(), file);
+        Subject::start_on(&image, options(true), &[&model]).check();
+    }
+    let mut whole = before.clone();
+    whole.insert(newest, written.clone());
+    Subject::start_on(&whole, options(true), &[&subject.model]).check();
+}
+
+#[test]
 fn files_in_use_are_never_replaced_by_a_new_log() {
     let mut subject = Subject::new(options(true));
     subject.append(&[("hel", entry(0, 0, b"kept"))]);
