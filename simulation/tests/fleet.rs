@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use meridian_mqtt::packet::{Packet, PacketId, QoS};
 use meridian_shard::Offset;
+use meridian_shard::log::Event;
 use meridian_shard::log::event::Body;
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::layout::{Layout, THREE_NODES};
@@ -13,6 +14,7 @@ use meridian_simulation::sim::{CLIENTS, Clock, EPOCH_MS, MS, Nanos, SECOND, Sim,
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::support::failovers::call;
 use crate::support::{environment, environment_with};
 
 /// The observations of all trackers, and their present order.
@@ -84,6 +86,50 @@ impl Fleet {
         statuses.fold((0, 0), |(entries, terms), status| {
             (entries.max(status.last_index), terms + status.term)
         })
+    }
+
+    /// Lets one more device send a position to `node`. Returns its connection.
+    fn add_device(&self, node: u64) -> Client {
+        let environment = self.environment.clone();
+        call(&self.environment.cluster.sim, CLIENTS, async move {
+            let opened = Client::open(&environment, node, connect_packet("van", true, 0, None));
+            let (mut client, _) = opened.await.expect("the node serves");
+            let now = environment.cluster.sim.now();
+            let ts = EPOCH_MS + (now / MS) as i64;
+            let fix = format!(r#"{{"ts":{ts},"lat":50,"lon":25}}"#);
+            let (topic, id) = ("gps/eu/van/position", PacketId::new(1));
+            client.send(&publish_packet(
+                topic,
+                &fix,
+                QoS::AtLeastOnce,
+                false,
+                id,
+                false,
+            ));
+            let answer = client.receive(now + SECOND).await;
+            assert!(matches!(answer, Received::Packet(Packet::PubAck(_))));
+            client
+        })
+    }
+
+    /// The events of all shards.
+    fn events(&self) -> Vec<Arc<Event>> {
+        let node = self.environment.cluster.node(THREE_NODES[2]);
+        let node = node.expect("it serves");
+        let shards = node.shards.iter();
+        let events = shards.flat_map(|shard| shard.events(Offset(0), usize::MAX).unwrap());
+        events.map(|(_, event)| event).collect()
+    }
+
+    /// The devices with the alert `deviceOffline`.
+    fn offline(&self) -> Vec<String> {
+        let device = |event: Arc<Event>| match &event.body {
+            Some(Body::Alert(alert)) if alert.r#type == "deviceOffline" => {
+                Some(alert.device.clone())
+            }
+            _ => None,
+        };
+        self.events().into_iter().filter_map(device).collect()
     }
 
     /// Lets the trackers park, and checks that all their positions are acknowledged within `time`.
@@ -218,6 +264,29 @@ fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
     fleet.end(SECOND);
 }
 
+#[test]
+fn the_overload_of_a_follower_does_not_count_as_silence_of_a_lost_device() {
+    // The simulation has a grace of 5 s, which begins 2 s after the end of a connection.
+    for (devices, while_slow) in [(10, &["van"][..]), (1000, &[])] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let fleet = Fleet::start(&sim, devices, &THREE_NODES[2..], SECOND);
+        let van = fleet.add_device(THREE_NODES[0]);
+        fleet.slow_disks(THREE_NODES, 900 * MS);
+        fleet.run(4 * SECOND);
+        van.cut();
+        fleet.run(16 * SECOND);
+        assert_eq!(fleet.offline(), while_slow);
+        fleet.seen.lock().interval = None;
+        fleet.slow_disks(THREE_NODES, 0);
+        fleet.run(3 * SECOND);
+        assert_eq!(fleet.offline(), while_slow, "it may be on its way back");
+        fleet.run(9 * SECOND);
+        assert_eq!(fleet.offline(), ["van"]);
+        fleet.end(SECOND);
+    }
+}
+
 /// Overloads the cluster through `node`. Then the trackers park, and all logs stand still for
 /// `stall`. Returns 6 s later.
 fn stall_during_overload(sim: &Arc<Sim>, node: u64, stall: Nanos) -> Fleet {
@@ -305,7 +374,6 @@ fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() 
     let _guard = SimRuntime::enter(&sim);
     // 800 positions a second, at the node that leads no shard.
     let fleet = Fleet::start(&sim, 400, &THREE_NODES[2..], 2 * SECOND);
-    let cluster = &fleet.environment.cluster;
     fleet.slow_disks(THREE_NODES, 600 * MS);
     fleet.seen.lock().stored = 3;
     fleet.run(7 * SECOND);
@@ -315,16 +383,13 @@ fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() 
     assert!(answers > 300, "{answers}");
     assert!(10 * together > 7 * answers, "{together} of {answers}");
     // Each device has positions that wait for room by now.
-    let node = cluster.node(THREE_NODES[2]).expect("it serves");
-    let events =
-        (node.shards.iter()).flat_map(|shard| shard.events(Offset(0), usize::MAX).unwrap());
-    let logged = events.filter(|(_, event)| matches!(event.body, Some(Body::Message(_))));
+    let events = fleet.events().into_iter();
+    let logged = events.filter(|event| matches!(event.body, Some(Body::Message(_))));
     let (logged, acknowledged) = (logged.count(), fleet.seen.lock().acknowledged.len());
     assert!(
         (acknowledged..acknowledged + 300).contains(&logged),
         "{acknowledged} of {logged}"
     );
-    drop(node);
     fleet.slow_disks(THREE_NODES, 0);
     fleet.end(3 * SECOND);
 }

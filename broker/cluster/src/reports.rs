@@ -37,7 +37,10 @@ pub async fn run(
         vitals.compare();
         vitals.clocks.count(groups.meta.lock().nodes().len().max(1));
         let one_way_links = links.half.one_way().len();
-        let own = vitals.own(agreed.fingerprint(), one_way_links, dispatch.interest());
+        let (settings, interest) = (agreed.fingerprint(), dispatch.interest());
+        let delay_ms = (groups.shards).own_absence_delay_ms(&agreed.settings().shards);
+        (groups.shards).set_absence_delay(delay_ms.max(vitals.absence_delay_ms()));
+        let own = vitals.own(settings, one_way_links, interest, delay_ms);
         let state = |report: &v1::Vitals| (report.disk, report.slow, report.stopping);
         let differs = |last: &v1::Vitals| state(last) != state(&own);
         let has_changed = last_report.as_ref().is_some_and(|(_, last)| differs(last));

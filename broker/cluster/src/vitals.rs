@@ -1,5 +1,6 @@
-//! State of the nodes: each one reports its disk and its clock, twice a second and whenever its
-//! disk changes. The messages of [busy devices](meridian_base::device_rates) go with these reports.
+//! State of the nodes: each one reports its disk, its clock and its overloads, twice a second and
+//! whenever its disk changes. The messages of [busy devices](meridian_base::device_rates) go with
+//! these reports.
 //!
 //! `space, flush times, clock ─► **vitals** ─► preferred leaders (members), accepted commands
 //! (shards/intake), the time`. The messages are one-way: one that is lost is followed by the next.
@@ -51,6 +52,7 @@ struct VitalsReport {
     flush: Option<Duration>,
     slow: bool,
     stopping: bool,
+    absence_delay_ms: u32,
     settings: u64,
     one_way_links: u32,
 }
@@ -107,6 +109,7 @@ impl Vitals {
         settings: u64,
         one_way_links: usize,
         interest: v1::Interest,
+        absence_delay_ms: u32,
     ) -> v1::Vitals {
         let flush = self.flush_times.recent();
         v1::Vitals {
@@ -120,6 +123,7 @@ impl Vitals {
             settings,
             one_way_links: u32::try_from(one_way_links).unwrap_or(u32::MAX),
             interest: Some(interest),
+            absence_delay_ms,
         }
     }
 
@@ -160,6 +164,12 @@ impl Vitals {
         let reports = self.reports().into_iter();
         let stopping = reports.filter(|(_, report)| report.stopping);
         stopping.map(|(node, _)| node).collect()
+    }
+
+    /// The longest delay of the alerts for silent devices that another node has asked for.
+    pub(super) fn absence_delay_ms(&self) -> u32 {
+        let reports = self.reports().into_values();
+        reports.fold(0, |longest, report| longest.max(report.absence_delay_ms))
     }
 
     /// Whether this node's disk is slow compared with the others'.
@@ -203,6 +213,7 @@ impl Vitals {
             flush: (vitals.flush_us > 0).then(|| Duration::from_micros(vitals.flush_us)),
             slow: vitals.slow,
             stopping: vitals.stopping,
+            absence_delay_ms: vitals.absence_delay_ms,
             settings: vitals.settings,
             one_way_links: vitals.one_way_links,
         };

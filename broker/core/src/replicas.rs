@@ -102,8 +102,10 @@ impl Replicas {
             fixes,
         )));
         // After a restart, the first round of the handover must not meet the limits of copies.
-        let takes_refs = self.tracking.log_format.is_ready(LogVersion::V7);
-        shards.take_refs.fetch_or(takes_refs, Ordering::AcqRel);
+        let has_format_7 = self.tracking.log_format.is_ready(LogVersion::V7);
+        shards
+            .have_format_7
+            .fetch_or(has_format_7, Ordering::AcqRel);
         let queues = QueueUpkeep {
             shards: Arc::clone(shards),
             dispatch: Arc::clone(&self.dispatch),

@@ -123,9 +123,7 @@ impl Server {
         let memory = Arc::clone(&node.broker.memory);
         let activity = Arc::clone(&node.cluster.activity);
         let limits = shared_limits(&config.limits, files_max);
-        node.spawn(limits.clone().report_shortages(problems.clone()));
-        let shards = Arc::clone(&node.broker.shards);
-        node.spawn(meridian_core::shards::run_overload_check(shards, problems));
+        node.spawn(limits.clone().report_shortages(problems));
         let server = Server {
             upkeep: tokio::spawn(keep_up(metrics.clone(), memory, activity)),
             listeners: start_for_clients(config, &keys, &limits, &node.broker)?,

@@ -65,6 +65,8 @@ pub struct ShardState {
     now_ms: i64,
     /// See [`log::Entry::lag_ms`], for the entry that is being applied.
     lag_ms: u32,
+    /// The same for [`log::Entry::absence_delay_ms`].
+    absence_delay_ms: u32,
     events: EventLog,
     next_epoch: u64,
     settings: log::Settings,
@@ -140,6 +142,7 @@ impl ShardState {
             shard: shard.to_owned(),
             now_ms: meta.now_ms,
             lag_ms: 0,
+            absence_delay_ms: 0,
             events: EventLog {
                 first: meta.first_offset,
                 next: meta.next_offset,
@@ -200,6 +203,7 @@ impl ShardState {
     ) -> Applied {
         self.now_ms = self.now_ms.max(entry.proposed_at_ms);
         self.lag_ms = entry.lag_ms;
+        self.absence_delay_ms = entry.absence_delay_ms;
         self.days.begin(self.now_ms);
         let admitted = self.applied_batches.admit(&entry);
         let first = entry.first + admitted.start as u64;

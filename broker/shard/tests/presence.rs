@@ -4,10 +4,10 @@ use meridian_proto::{NodeId, v1};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 use meridian_shard::{
-    Admission, FenceCatalog, MemoryStore, NewFixes, NodeRun, ShardState, fix_from_log,
+    Admission, Effect, FenceCatalog, MemoryStore, NewFixes, NodeRun, ShardState, fix_from_log,
 };
 
-use crate::support::{START_MS, alerts_of};
+use crate::support::{START_MS, alerts_of, entry};
 
 /// The run of the node that has [`CONNECTION`].
 const RUN: NodeRun = NodeRun {
@@ -155,6 +155,32 @@ fn offline_is_reported_once_with_the_logs_time_and_the_last_position_also_after_
     assert_eq!(back.len(), 1);
     assert_eq!(back[0].r#type, "deviceOnline");
     assert_eq!(back[0].ts_ms, START_MS + 120_000);
+}
+
+#[test]
+fn an_entry_with_a_delay_raises_only_overdue_alerts_which_have_the_whole_silence() {
+    let mut shard = Shard::new();
+    shard.fix(1);
+    shard.end_connection(2);
+    let mut dwells_ms = |after_s: i64| {
+        let tick = Body::Tick(log::Tick::default());
+        let delayed = log::Entry {
+            absence_delay_ms: 20_000,
+            ..entry(START_MS + 1000 * after_s, None, tick)
+        };
+        let mut effects = Vec::new();
+        shard.state.apply(delayed, &mut shard.store, &mut effects);
+        let dwell_ms = |effect: &Effect| match effect {
+            Effect::Event { event, .. } => match &event.body {
+                Some(log::event::Body::Alert(alert)) => alert.dwell_ms,
+                _ => None,
+            },
+            _ => None,
+        };
+        Vec::from_iter(effects.iter().filter_map(dwell_ms))
+    };
+    assert_eq!(dwells_ms(51), [0; 0]);
+    assert_eq!(dwells_ms(52), [51_000]);
 }
 
 #[test]

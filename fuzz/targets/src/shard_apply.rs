@@ -124,6 +124,7 @@ fn play(input: &mut Unstructured<'_>) -> Result<()> {
             proposed_at_ms: now_ms,
             node: 7,
             lag_ms: 0,
+            absence_delay_ms: 0,
             boot: 1,
             first: number,
             commands,

@@ -177,10 +177,10 @@ impl GeoEngine {
         self.next_silence(until_ms).map(|(due_ms, ..)| due_ms)
     }
 
-    /// The next device with an alert for its silence at `now_ms`, the log's clock. Sorted by time,
-    /// then by name.
-    pub fn next_absence(&mut self, now_ms: i64) -> Option<Absence> {
-        let (_, name, lapse) = self.next_silence(now_ms)?;
+    /// The next device whose alert for its silence was due by `until_ms`. Sorted by time, then by
+    /// name. `now_ms` is the log's clock.
+    pub fn next_absence(&mut self, until_ms: i64, now_ms: i64) -> Option<Absence> {
+        let (_, name, lapse) = self.next_silence(until_ms)?;
         let device = &mut self.devices.get_mut(&*name)?.device;
         device.presence.lapse(lapse);
         let (kind, reason) = lapse.alert();
@@ -317,7 +317,7 @@ mod tests {
 
     /// All alerts for silence up to `now_ms`: device, kind, reason.
     fn alerts(engine: &mut GeoEngine, now_ms: i64) -> Vec<String> {
-        std::iter::from_fn(|| engine.next_absence(now_ms))
+        std::iter::from_fn(|| engine.next_absence(now_ms, now_ms))
             .map(|Absence { device, alert, .. }| {
                 let reason = alert.reason.unwrap_or_default();
                 format!("{device} {} {reason}", alert.kind.as_str())
@@ -459,7 +459,10 @@ mod tests {
             .expect("what was written");
         assert_eq!(restored.device_state("d"), Some(state));
         assert_eq!(restored.next_absence_ms(i64::MAX), Some(140));
-        assert_eq!(restored.next_absence(140), engine.next_absence(140));
+        assert_eq!(
+            restored.next_absence(140, 140),
+            engine.next_absence(140, 140)
+        );
     }
 
     #[test]

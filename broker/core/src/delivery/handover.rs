@@ -482,7 +482,7 @@ impl<'a> Handover<'a> {
             let admitted = self.dispatch.offline_queue.fit(shard, to, &mut items, upto);
             self.dispatch
                 .count_dropped(DropReason::QueueFull, admitted.left_out as u64);
-            if shards.take_refs.load(Ordering::Acquire) {
+            if shards.have_format_7.load(Ordering::Acquire) {
                 items.extend(missed_events::losses(
                     shards,
                     (shard, first),

@@ -123,7 +123,7 @@ impl OfflineQueueLimit {
     /// The rule for references at this moment.
     pub(super) fn ref_policy(&self, shards: &Shards) -> RefPolicy {
         RefPolicy {
-            is_on: shards.take_refs.load(Ordering::Acquire),
+            is_on: shards.have_format_7.load(Ordering::Acquire),
             is_limited: self.limits_refs,
         }
     }

@@ -109,7 +109,7 @@ pub async fn have_all_days(
 pub(super) async fn begin_versions(shards: &Shards, shard: &Shard) {
     loop {
         next_round(shard, 2 * POLL_INTERVAL).await;
-        let is_due = shards.take_refs.load(Ordering::Acquire)
+        let is_due = shards.have_format_7.load(Ordering::Acquire)
             && (shard.replica()).is_some_and(|state| state.history_days().lack_versions());
         if is_due {
             let change = log::ChangeHistory {

@@ -147,7 +147,7 @@ impl Shards {
     /// Whether no node has release 0.3, which gives no excerpts. Until then, a cluster with light
     /// nodes has all sessions in the default shards.
     fn have_excerpts(&self) -> bool {
-        self.take_refs.load(Ordering::Acquire)
+        self.have_format_7.load(Ordering::Acquire)
     }
 
     /// Like [`Shard::catch_up`], for [`Shard::home_state`].

@@ -7,7 +7,7 @@
 //! leader.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -65,6 +65,8 @@ pub struct Leader {
     usage: Arc<ReplicaUse>,
     remote: Arc<Remote>,
     entries: metrics::Counter,
+    /// For [`log::Entry::absence_delay_ms`].
+    pub(super) absence_delay_ms: Arc<AtomicU32>,
     /// The work that this node has done as the leader.
     pub load: Arc<LoadCounter>,
 }
@@ -89,6 +91,7 @@ impl Leader {
             usage,
             remote,
             entries: metrics::counter!("meridian_shard_entries_total"),
+            absence_delay_ms: Arc::default(),
             load: Arc::new(LoadCounter::new(shard)),
         }
     }
@@ -157,11 +160,16 @@ impl Leader {
         if !leads || !self.knows_time() || !self.serving.permits() {
             return Err(AppendError::NotNow);
         }
-        let (now_ms, lag_ms) = {
+        let times = {
             let mut clock = self.clock.lock();
-            (clock.stamp(), clock.lag_ms())
+            log::Entry {
+                proposed_at_ms: clock.stamp(),
+                lag_ms: clock.lag_ms(),
+                absence_delay_ms: self.absence_delay_ms.load(Ordering::Relaxed),
+                ..Default::default()
+            }
         };
-        let stamped = long_copy(entry.len(), || stamp(entry, now_ms, lag_ms));
+        let stamped = long_copy(entry.len(), || stamp(entry, &times));
         self.entries.increment(1);
         self.load.add_bytes(stamped.len());
         match self.group.propose_with(stamped, attachment).await {
@@ -267,17 +275,13 @@ impl Leader {
     }
 }
 
-/// Adds the time of the proposal to an encoded entry without decoding it: in protobuf, the last
-/// value of a field counts.
-fn stamp(entry: Bytes, proposed_at_ms: i64, lag_ms: u32) -> Bytes {
-    let time = log::Entry {
-        proposed_at_ms,
-        lag_ms,
-        ..Default::default()
-    };
-    let mut stamped = BytesMut::with_capacity(entry.len() + 16);
+/// Adds the fields of `times` to an encoded entry without decoding it: in protobuf, the last value
+/// of a field counts.
+fn stamp(entry: Bytes, times: &log::Entry) -> Bytes {
+    let times = times.encode_to_vec();
+    let mut stamped = BytesMut::with_capacity(entry.len() + times.len());
     stamped.extend_from_slice(&entry);
-    stamped.extend_from_slice(&time.encode_to_vec());
+    stamped.extend_from_slice(&times);
     stamped.freeze()
 }
 
@@ -498,7 +502,11 @@ mod tests {
             commands: vec![log::Command::default(); 2],
             ..Default::default()
         };
-        let stamped = stamp(Bytes::from(entry.encode_to_vec()), 77, 0);
+        let times = log::Entry {
+            proposed_at_ms: 77,
+            ..Default::default()
+        };
+        let stamped = stamp(Bytes::from(entry.encode_to_vec()), &times);
         let read = log::Entry::decode(stamped).expect("an entry");
         assert_eq!(read.proposed_at_ms, 77);
         assert_eq!((read.node, read.first, read.commands.len()), (3, 9, 2));

@@ -12,6 +12,7 @@
 //!   the other nodes, and these answer `questions`. `feed` has the cursor in the events.
 //!   `excerpt` has the sessions that this node needs, and `session_reads` asks for the others.
 
+mod absence_delay;
 mod answers;
 mod backend;
 mod device_counts;
@@ -517,8 +518,9 @@ pub struct Shards {
     pub has_own_sinks: AtomicBool,
     /// Whether commands have waited long for room in a queue during the last second.
     pub is_overloaded: AtomicBool,
-    /// Whether all members are ready for queues with references, which need log format 7.
-    pub take_refs: AtomicBool,
+    overloads: Mutex<absence_delay::Overloads>,
+    /// Whether all members are ready for log format 7.
+    pub have_format_7: AtomicBool,
     /// The questions that this node answers for other nodes.
     pub questions: Questions,
 }
@@ -539,7 +541,8 @@ impl Shards {
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
             is_overloaded: AtomicBool::new(false),
-            take_refs: AtomicBool::new(false),
+            overloads: Mutex::default(),
+            have_format_7: AtomicBool::new(false),
             questions,
         }
     }

@@ -1,9 +1,10 @@
 //! Finds out whether this node gets more publishes than its shards can take, and why.
 //!
-//! `queue ─► **overload** ─► problems, listeners`.
+//! `queue ─► **overload** ─► problems, listeners, absence delay`.
 //!
 //! The queues of the shards hold the publishers back by themselves. This module only tells the
-//! operator, and the listeners, which then accept few new connections.
+//! operator, the listeners, which then accept few new connections, and the leaders, which delay the
+//! alerts for silent devices.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,7 +35,7 @@ struct LongestWait<'a> {
     leader: Option<NodeId>,
 }
 
-/// Measures the waits of commands for ever. Needs the runtime of tokio.
+/// Measures the waits of commands for ever.
 pub async fn run(shards: Arc<Shards>, problems: Problems) {
     let (mut streak, mut was_overloaded) = (0_u8, false);
     let mut before = (runtime::now(), busy_time());
@@ -55,6 +56,9 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
         streak = streak.saturating_add(1);
         let now = (runtime::now(), busy_time());
         let busy_share = (now.1.saturating_sub(before.1)).div_duration_f64(now.0 - before.0);
+        if is_overloaded {
+            shards.overloads.lock().add(before.0..now.0);
+        }
         before = now;
         match longest {
             _ if streak < STREAK => {}
@@ -68,9 +72,12 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
 }
 
 /// The time for which the average thread of the runtime has had work. Unlike CPU time, it includes
-/// the waits for a processor that is shared or limited.
+/// the waits for a processor that is shared or limited. A simulation has no such threads.
 fn busy_time() -> Duration {
-    let metrics = tokio::runtime::Handle::current().metrics();
+    let Ok(threads) = tokio::runtime::Handle::try_current() else {
+        return Duration::ZERO;
+    };
+    let metrics = threads.metrics();
     let workers = metrics.num_workers();
     let busy = (0..workers).map(|worker| metrics.worker_total_busy_duration(worker));
     busy.sum::<Duration>().div_f64(workers as f64)

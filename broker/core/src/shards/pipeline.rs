@@ -73,6 +73,7 @@ pub(crate) async fn run(
             let entry = log::Entry {
                 proposed_at_ms: 0,
                 lag_ms: 0,
+                absence_delay_ms: 0,
                 commands,
                 node: node.0,
                 boot,

@@ -61,7 +61,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the next tick, if one is needed.
+/// Returns the next tick, if one is needed. An alert that `absence_delay.rs` holds back
+/// counts as due, so that it is raised as soon as the delay ends.
 fn tick(shard: &Shard, retention: &mut Retention, now_ms: i64) -> Option<log::Tick> {
     let (due, first, next) = {
         let mut state = shard.replica()?;

@@ -41,7 +41,7 @@ pub async fn run(
             // A node that joins may not know all members yet.
             false => tracking.log_format.has_begun(LogVersion::V7).await,
         };
-        (tracking.shards.take_refs).fetch_or(has_format_7, Ordering::AcqRel);
+        (tracking.shards.have_format_7).fetch_or(has_format_7, Ordering::AcqRel);
         if shard.leading.leads() {
             let mut settings = tracking.agreed.settings().in_log();
             let present = *shard.state.lock().settings();

@@ -19,7 +19,7 @@ use meridian_cluster::{
 use meridian_core::accounts::CurrentAccounts;
 use meridian_core::areas;
 use meridian_core::delivery::{run_follow_ups, run_purge, run_redeliveries};
-use meridian_core::shards::GroupBackend;
+use meridian_core::shards::{GroupBackend, run_overload_check};
 use meridian_core::sys::{self, Observed};
 use meridian_core::tracking::{run_crossings, run_redirects};
 use meridian_raft::stand_in::NodeStandIn;
@@ -384,6 +384,8 @@ impl Node {
             started: self.cluster.started(),
         };
         self.spawn(sys::run(observed, stopped.clone()));
+        let problems = node.problems.clone();
+        self.spawn(run_overload_check(Arc::clone(&self.shards), problems));
         self.spawn(areas::run(Arc::clone(&broker.areas), stopped.clone()));
         let tracking = || Arc::clone(&broker.tracking);
         let usage = broker.tenant_usage.clone();

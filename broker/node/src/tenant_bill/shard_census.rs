@@ -231,6 +231,7 @@ mod tests {
             let entry = log::Entry {
                 proposed_at_ms: NOW_MS,
                 lag_ms: 0,
+                absence_delay_ms: 0,
                 commands: vec![log::Command {
                     body: Some(body),
                     connection: None,

@@ -121,8 +121,9 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
+        let until_ms = self.now_ms.saturating_sub(self.absence_delay_ms.into());
         for _ in 0..ABSENCES_MAX {
-            let Some(absence) = self.engine.next_absence(self.now_ms) else {
+            let Some(absence) = self.engine.next_absence(until_ms, self.now_ms) else {
                 return;
             };
             let device = absence.device.clone();

@@ -29,7 +29,7 @@ impl Scan {
 impl Scans {
     pub(super) fn new(scope: &SessionScope<'_>) -> Self {
         // Scans and references came with the same format of the log.
-        let may_log = scope.broker.shards.take_refs.load(Ordering::Acquire);
+        let may_log = scope.broker.shards.have_format_7.load(Ordering::Acquire);
         Scans {
             moved: (may_log && scope.link.handle.is_persistent()).then(BTreeSet::new),
             ..Scans::default()
