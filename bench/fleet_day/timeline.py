@@ -32,6 +32,8 @@ class Span:
     figures: Figures = dataclasses.field(default_factory=Figures)
     # For a whole phase: how often connections have ended, leaders have changed, and the like.
     disturbances: int = 0
+    # For a whole phase: see `connect_rate`.
+    connects_per_s: float = 0
 
     def rate(self, kind: str) -> float:
         return self.figures.total(kind) / self.seconds
@@ -49,6 +51,14 @@ def joined(spans: list[Span]) -> Span:
     for span in spans:
         whole.figures.add(span.figures)
     return whole
+
+
+def connect_rate(spans: list[Span]) -> float:
+    """New connections each second, from the first span with one to the last."""
+    with_connects = [at for at, span in enumerate(spans) if span.figures.total("connect")]
+    if not with_connects:
+        return 0
+    return joined(spans[with_connects[0]:with_connects[-1] + 1]).rate("connect")
 
 
 class Timeline:
@@ -109,6 +119,7 @@ class Timeline:
         remarks: list[str] = []
         yield remarks
         span = joined(self.samples[first:])
+        span.connects_per_s = connect_rate(self.samples[first:])
         alerts = self.cluster.metric(OFFLINE_ALERTS).items()
         counts = {"connections ended by a broker": span.figures.counts["ended"],
                   "connections of the consumer ended": span.figures.counts["consumer_ended"],
@@ -132,7 +143,7 @@ class Timeline:
         for span, _ in self.phases:
             delays = [("puback", 0.5), ("puback", 0.99), ("puback", 1), ("alert", 0.99)]
             print_row([span.name, f"{span.seconds:,.0f}", f"{span.online:,}",
-                       f"{span.rate('connect'):,.0f}", f"{span.rate('puback'):,.0f}",
+                       f"{span.connects_per_s:,.0f}", f"{span.rate('puback'):,.0f}",
                        *(cell(span.figures.quantile_ms(*delay)) for delay in delays),
                        *map(cell, [span.cpu_us(), span.cpu_s / span.seconds,
                                    span.load_cpu_s / span.seconds, span.megabytes])])
