@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use meridian_geo_engine::Residence;
 use meridian_mqtt::packet::{Packet, PacketId, QoS};
 use meridian_shard::Offset;
 use meridian_shard::log::Event;
@@ -130,6 +131,22 @@ impl Fleet {
             _ => None,
         };
         self.events().into_iter().filter_map(device).collect()
+    }
+
+    /// The most moves between shards that one of the first `count` trackers has made.
+    fn most_moves(&self, count: u64) -> u64 {
+        let cluster = &self.environment.cluster;
+        let mut most = 0;
+        for node in cluster.ids.iter().filter_map(|id| cluster.node(*id)) {
+            for state in node.shards.iter().filter_map(|shard| shard.replica()) {
+                for name in (0..count).map(|number| format!("truck-{number}")) {
+                    if let Residence::Here { moves, .. } = state.residence(&name) {
+                        most = most.max(moves);
+                    }
+                }
+            }
+        }
+        most
     }
 
     /// Lets the trackers park, and checks that all their positions are acknowledged within `time`.
@@ -322,7 +339,7 @@ fn clients_are_refused_when_a_stall_outlasts_the_window_after_an_overload() {
     let fleet = stall_during_overload(&sim, THREE_NODES[2], 120 * SECOND);
     fleet.run(6 * SECOND);
     assert_eq!(fleet.seen.lock().ended_connections, 0);
-    // After the window of 15 s come the usual limits: 5 s for room, and 3 s for the last batch.
+    // After the window of 15 s come the usual limits: 5 s for room, and 4 s for the last batch.
     fleet.run(14 * SECOND);
     assert_eq!(fleet.seen.lock().ended_connections, 1000);
     fleet.environment.cluster.end();
@@ -394,50 +411,69 @@ fn piled_up_positions_share_a_batch_and_are_answered_while_the_next_ones_wait() 
     fleet.end(3 * SECOND);
 }
 
+/// The trackers of [`arrive`].
+const ARRIVING: u64 = 120;
+
 /// Lets trackers connect to all nodes. If they `are_known`, they have sent positions.
 fn arrive(sim: &Arc<Sim>, layout: Layout, are_known: bool) -> Fleet {
     let nodes = layout.ids;
-    let fleet = Fleet::connect(environment_with(sim, layout), 120, nodes, SECOND);
+    let fleet = Fleet::connect(environment_with(sim, layout), ARRIVING, nodes, SECOND);
     if are_known {
         fleet.run(2 * SECOND);
     }
     fleet
 }
 
-/// Checks that trackers keep their connections while all disks are slow. They are new, or they
-/// change their region.
-fn check_slow_arrivals(layout: Layout, are_known: bool) {
-    let sim = Sim::new(1);
+/// Checks that trackers keep their connections while each flush takes `delay` longer. They are new,
+/// or they change their region, and then move only once.
+fn check_slow_arrivals(layout: Layout, are_known: bool, (seed, delay): (u64, Nanos)) {
+    let sim = Sim::new(seed);
     let _guard = SimRuntime::enter(&sim);
     let nodes = layout.ids;
     let fleet = arrive(&sim, layout, are_known);
-    fleet.slow_disks(nodes, 900 * MS);
+    fleet.slow_disks(nodes, delay);
     fleet.run(2 * SECOND);
     fleet.seen.lock().are_abroad = are_known;
     fleet.run(14 * SECOND);
     assert!(!fleet.run(2 * SECOND).is_empty());
     fleet.slow_disks(nodes, 0);
-    fleet.end(5 * SECOND);
+    fleet.run(3 * SECOND);
+    assert_eq!(fleet.seen.lock().ended_connections, 0, "seed {seed}");
+    assert_eq!(fleet.most_moves(ARRIVING), u64::from(are_known));
+    fleet.end(2 * SECOND);
+}
+
+fn check_new_devices(layout: &Layout) {
+    for (seed, delay) in [(1, 900 * MS), (2, 1400 * MS)] {
+        check_slow_arrivals(layout.clone(), false, (seed, delay));
+    }
+}
+
+/// A commit takes up to two flushes here, and must not take more than 2 s.
+fn check_changes_of_region(layout: &Layout) {
+    for seed in 1..=4 {
+        check_slow_arrivals(layout.clone(), true, (seed, 900 * MS));
+    }
 }
 
 #[test]
 fn slow_logs_end_no_connection_of_a_new_device() {
-    check_slow_arrivals(Layout::with_region("eu"), false);
+    check_new_devices(&Layout::with_region("eu"));
 }
 
 #[test]
 fn slow_logs_end_no_connection_of_a_new_device_on_light_nodes() {
-    check_slow_arrivals(Layout::with_shares(&["eu", "us"]), false);
+    check_new_devices(&Layout::with_shares(&["eu", "us"]));
 }
 
 #[test]
 fn slow_logs_end_no_connection_of_a_device_that_changes_its_region() {
-    check_slow_arrivals(Layout::with_region("eu"), true);
+    check_changes_of_region(&Layout::with_region("eu"));
 }
 
 #[test]
 fn slow_logs_end_no_connection_of_a_device_that_changes_its_region_on_light_nodes() {
-    check_slow_arrivals(Layout::with_shares(&["eu", "us"]), true);
+    check_changes_of_region(&Layout::with_shares(&["eu", "us"]));
 }
 
 #[test]

@@ -195,21 +195,28 @@ impl Peers {
 
     /// Has `node` read all that a client has sent to it. Returns when that is done, or cannot be.
     pub async fn drain_connection(&self, node: NodeId, client_id: &str, timeout: Duration) {
-        let mut asked = pin!(self.call(node, DrainCall(client_id.to_owned()), timeout));
+        let drain = DrainCall(client_id.to_owned());
+        if let Some(Err(error)) = self.call_unless_silent(node, drain, timeout).await {
+            tracing::debug!(node = node.0, %error, "Could not read the last packets of a client's earlier connection");
+        }
+    }
+
+    /// Like [`Peers::call`], for an answer that may take long. `None` as soon as `node` is silent.
+    pub(crate) async fn call_unless_silent<C: Call>(
+        &self,
+        node: NodeId,
+        call: C,
+        timeout: Duration,
+    ) -> Option<Result<C::Reply, CallError>> {
+        let mut asked = pin!(self.call(node, call, timeout));
         loop {
-            match runtime::timeout(POLL_INTERVAL, &mut asked).await {
-                Ok(Ok(_drained)) => return,
-                Ok(Err(error)) => {
-                    tracing::debug!(node = node.0, %error, "Could not read the last packets of a client's earlier connection");
-                    return;
-                }
-                Err(_) => {
-                    let peers = self.transport.peers();
-                    let peer = peers.iter().find(|peer| peer.node == node);
-                    if !peer.is_some_and(|peer| received_within(peer, SILENCE_TIMEOUT)) {
-                        return;
-                    }
-                }
+            if let Ok(answer) = runtime::timeout(POLL_INTERVAL, &mut asked).await {
+                return Some(answer);
+            }
+            let peers = self.transport.peers();
+            let peer = peers.iter().find(|peer| peer.node == node);
+            if !peer.is_some_and(|peer| received_within(peer, SILENCE_TIMEOUT)) {
+                return None;
             }
         }
     }

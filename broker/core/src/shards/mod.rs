@@ -114,6 +114,9 @@ use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
 
 /// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time of a command in a log that is slow but works: it waits for the entry before it, and
+/// then for its own.
+pub const SLOW_COMMAND_TIMEOUT: Duration = leader::APPEND_TIMEOUT.saturating_mul(2);
 /// Maximum wait for room among the commands of a shard whose log stands still. After it, the
 /// command is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -377,14 +380,6 @@ impl Shard {
         Ok(slot)
     }
 
-    /// The time limit for a wait that has the limit `usual` unless the shard was overloaded lately.
-    pub(crate) fn timeout_under_load(&self, usual: Duration) -> Duration {
-        match self.machine.unapplied.was_overloaded() {
-            true => COMMAND_TIMEOUT,
-            false => usual,
-        }
-    }
-
     /// Runs `work`, which waits for this shard. A slow log only delays it.
     ///
     /// # Errors
@@ -474,12 +469,17 @@ impl Shard {
         let has_ended = |done: &u64| *done >= upto || self.is_removed();
         let is_open = done.wait_for(has_ended).await.is_ok();
         assert!(is_open, "the shard has the sender");
-        let nothing = log::command::Body::Tick(log::Tick::default());
-        match self.propose(nothing).await {
+        match self.propose_barrier().await {
             // Its last commands were waited for before it was removed.
             Err(_) if self.is_removed() => Ok(()),
-            answer => answer.map(|_| ()),
+            answer => answer,
         }
+    }
+
+    /// Proposes a command without effect. Afterwards, this node sees all earlier entries.
+    async fn propose_barrier(&self) -> Result<(), CommandRefusal> {
+        let nothing = log::command::Body::Tick(log::Tick::default());
+        self.propose(nothing).await.map(drop)
     }
 
     /// Returns up to `max` events from offset `from`, out of memory or, for older ones, from disk.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_proto::cluster::v1;
-use meridian_shard::{Offset, log};
+use meridian_shard::Offset;
 
 use super::{Question, Respondent, Shard, Shards, Unanswered};
 
@@ -43,6 +43,13 @@ impl Shard {
         let applied = self.group.status().applied_index;
         applied.max(self.machine.applying_index())
     }
+
+    /// Catches up with a log entry, after the cheaper ways have had their time. Followers with slow
+    /// disks confirm their leader too late, but they do commit an entry.
+    pub(crate) async fn catch_up_by_entry(&self) -> bool {
+        runtime::sleep(WITHOUT_ENTRY_TIMEOUT).await;
+        self.propose_barrier().await.is_ok()
+    }
 }
 
 impl Shards {
@@ -56,13 +63,15 @@ impl Shards {
         matches!(runtime::timeout(timeout, asked).await, Ok(Ok(_)))
     }
 
-    /// The same for a cluster that may be too slow to confirm its leader in time. It does apply a
-    /// command of this node, though.
+    /// The same for a cluster that may be too slow to confirm its leader in time.
     pub async fn catch_up_patiently(&self, shard: &Shard, timeout: Duration) -> bool {
         let caught_up = async {
-            let nothing = log::command::Body::Tick(log::Tick::default());
-            self.catch_up_with(shard, WITHOUT_ENTRY_TIMEOUT).await
-                || shard.propose(nothing).await.is_ok()
+            tokio::select! {
+                biased;
+                true = self.catch_up_with(shard, timeout) => true,
+                true = shard.catch_up_by_entry() => true,
+                else => false,
+            }
         };
         shard
             .unless_down(runtime::timeout(timeout, caught_up))

@@ -141,10 +141,6 @@ impl Unapplied {
         }
     }
 
-    pub(super) fn was_overloaded(&self) -> bool {
-        Some(runtime::now()) < self.waiting.lock().overloaded_until
-    }
-
     /// Whether the log stands still. One that is slow but makes progress does not.
     pub(super) fn is_stalled(&self) -> bool {
         self.time_without_progress() >= STALL_TIMEOUT
@@ -275,10 +271,10 @@ mod tests {
         let stall = || unapplied.waiting.lock().answered = long_ago.expect("a machine that runs");
         stall();
         unapplied.note_long_wait();
-        assert!(unapplied.is_stalled() && !unapplied.was_overloaded());
+        assert!(unapplied.is_stalled());
         unapplied.acknowledge(1);
         unapplied.note_long_wait();
         stall();
-        assert!(!unapplied.is_stalled() && unapplied.was_overloaded());
+        assert!(!unapplied.is_stalled());
     }
 }

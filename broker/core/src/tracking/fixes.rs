@@ -27,8 +27,8 @@ use tokio::sync::oneshot;
 use super::Tracking;
 use crate::router::ShardIndex;
 use crate::shards::{
-    CommandRefusal, FixesItem, FixesPublish, FixesQueue, Proposal, Publisher, Queued, Redirected,
-    Shard, TickPhase, Waiter, gather,
+    COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, Proposal, Publisher,
+    Queued, Redirected, SLOW_COMMAND_TIMEOUT, Shard, TickPhase, Waiter, gather,
 };
 
 /// Maximum number of publishes in one batch.
@@ -42,11 +42,12 @@ const BATCH_LATENCY_MAX: Duration = Duration::from_millis(800);
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Maximum time for the attempts to send a batch. After it, the publishers get an error.
+/// The publishers get an error if the attempts fail, and the log stands still, for this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of one attempt.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time for the leader to get fixes into the log.
+/// A leader refuses the rest of another node's batch after this time. A node of release 0.3 has
+/// given up on its request by then.
+const JUDGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum wait of the leader for a log that stands still.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait until this node's replica has applied the acknowledged fixes.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -87,7 +88,8 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
                 }
                 Err(CommandRefusal::Unavailable | CommandRefusal::Moved) => {}
             }
-            if runtime::since(begun) > of.timeout_under_load(RETRY_TIMEOUT) {
+            let waited = runtime::since(begun);
+            if waited.min(of.time_without_progress()) > RETRY_TIMEOUT || waited > COMMAND_TIMEOUT {
                 break vec![Err(known); batch.len()];
             }
             runtime::sleep(RETRY_DELAY).await;
@@ -205,7 +207,11 @@ async fn ask(
         })),
     };
     let request = Bytes::from(request.encode_to_vec());
-    let reply = match transport.request(leader, request, ATTEMPT_TIMEOUT).await {
+    let begun = runtime::now();
+    let reply = match transport
+        .request(leader, request, SLOW_COMMAND_TIMEOUT)
+        .await
+    {
         Ok(reply) => reply,
         Err(RequestError::Unsent { .. }) => return Err(CommandRefusal::Unavailable),
         Err(_) => return Err(CommandRefusal::Unknown),
@@ -222,6 +228,10 @@ async fn ask(
                 }
             };
             shard.acknowledge(fixes.acknowledged_index);
+            // The leader may only have lacked the time for these fixes.
+            if runtime::since(begun) > JUDGE_TIMEOUT && fixes.refused.contains(&true) {
+                return Err(CommandRefusal::Unknown);
+            }
             let results = fixes.accepted.iter().enumerate().map(result);
             Ok((results.collect(), fixes.applied_index))
         }
@@ -274,7 +284,7 @@ pub(super) async fn outcome(
     // The publishes of a batch are answered together, so only the first one needs a time limit.
     let answered = match (&mut answer).now_or_never() {
         Some(answered) => Ok(answered),
-        None => runtime::timeout(shard.timeout_under_load(APPEND_TIMEOUT), answer).await,
+        None => shard.timeout_without_progress(APPEND_TIMEOUT, answer).await,
     };
     match answered {
         // The client is connected elsewhere.
@@ -335,8 +345,8 @@ impl Tracking {
             };
             let is_behind =
                 !refused.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_refused);
-            // The other node has given up on its request by now, and will send it again.
-            let is_given_up = publisher.is_none() && runtime::since(begun) > ATTEMPT_TIMEOUT;
+            // The other node will send the batch again.
+            let is_given_up = publisher.is_none() && runtime::since(begun) > JUDGE_TIMEOUT;
             if is_given_up || is_behind || !shard.has_replica() {
                 waiting.push(Err(CommandRefusal::Unavailable));
                 continue;

@@ -53,7 +53,7 @@ impl Tracking {
         let mut waits = Vec::new();
         for shard in self.shards.iter() {
             waits.push(async move {
-                let caught_up = self.shards.catch_up_with(shard, COMMAND_TIMEOUT);
+                let caught_up = self.shards.catch_up_patiently(shard, COMMAND_TIMEOUT);
                 let has_all = shard.timeout_without_progress(NEW_LEADER_TIMEOUT, caught_up);
                 (has_all.await != Ok(true)).then_some(shard.index)
             });

@@ -16,7 +16,7 @@ use meridian_proto::cluster::v1;
 
 use super::Tracking;
 use super::questions::TracedDevices;
-use super::search_batches::SharedReply;
+use super::search_batches::{CATCH_UP_TIMEOUT, SharedReply};
 use super::traces::{DeviceLocation, DeviceSearch, Searched, trace_in};
 use crate::router::ShardIndex;
 use crate::shards::{CommandRefusal, Question as _, Respondent, Shard};
@@ -24,10 +24,10 @@ use crate::shards::{CommandRefusal, Question as _, Respondent, Shard};
 /// How long a search that has found the device waits for the other nodes. They matter only if two
 /// nodes have created the device at the same moment, so a silent one must not hold the device up.
 const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(50);
-/// Maximum wait of a leader until it is sure to have all acknowledged commands.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// After this part of that wait, the leader asks a majority.
+/// A leader that has not caught up after this time asks a majority.
 const READ_INDEX_DELAY: Duration = Duration::from_millis(100);
+/// Interval at which a leader that catches up checks whether it still leads.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader without answers from a majority for this long does not delay its node's reply.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait for the proof that a device is new. By then, a shard that has lost its majority
@@ -212,15 +212,10 @@ impl Tracking {
     /// Returns the traces of devices in the shards that this node certainly leads.
     pub async fn search_as_leader(&self, devices: &[String]) -> v1::SearchedDevices {
         let led: Vec<&Shard> = self.shards.iter().filter(|shard| may_lead(shard)).collect();
-        let mut caught_up = Vec::with_capacity(led.len());
-        for shard in &led {
-            let current = catch_up_as_leader(shard);
-            caught_up.push(runtime::timeout(CATCH_UP_TIMEOUT, current));
-        }
-        let caught_up = join_all(caught_up).await;
+        let caught_up = join_all(led.iter().copied().map(catch_up_as_leader)).await;
         let mut reply = v1::SearchedDevices::default();
         for (shard, caught_up) in led.into_iter().zip(caught_up) {
-            let Some(state) = shard.replica().filter(|_| matches!(caught_up, Ok(true))) else {
+            let Some(state) = shard.replica().filter(|_| caught_up) else {
                 continue;
             };
             reply.shards.push(v1::SearchedShard {
@@ -319,10 +314,13 @@ async fn catch_up_as_leader(shard: &Shard) -> bool {
         runtime::sleep(READ_INDEX_DELAY).await;
         shard.group.linearize(CATCH_UP_TIMEOUT).await
     };
+    let deadline = runtime::now() + CATCH_UP_TIMEOUT;
     tokio::select! {
         biased;
-        has_caught_up = shard.leader.catch_up(&shard.leading) => has_caught_up,
+        true = shard.leader.catch_up(&shard.leading) => true,
         Ok(()) = by_majority => true,
+        true = shard.catch_up_by_entry() => true,
+        _ = runtime::poll_until(deadline, POLL_INTERVAL, || !may_lead(shard)) => false,
     }
 }
 

@@ -13,14 +13,17 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::peers::Peers;
+use crate::shards::SLOW_COMMAND_TIMEOUT;
 
 /// Maximum number of devices in one request, and the size of their keys after which it is closed.
 const BATCH_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of devices that wait for one node. Further ones get no answer.
 const WAITING_MAX: usize = 1 << 18;
+/// Maximum wait of a leader until it is sure to have all acknowledged commands.
+pub(super) const CATCH_UP_TIMEOUT: Duration = SLOW_COMMAND_TIMEOUT;
 /// Timeout of one request.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+const ANSWER_TIMEOUT: Duration = CATCH_UP_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// The reply of a node, and the place of one device in the request.
 pub(super) type SharedReply = (Arc<v1::SearchedDevices>, u32);
@@ -60,7 +63,8 @@ impl SearchBatches {
             let search = v1::SearchDevices { devices };
             metrics::counter!("meridian_shard_questions_total", "question" => "devices")
                 .increment(1);
-            let Ok(reply) = peers.call(node, search, ANSWER_TIMEOUT).await else {
+            let asked = peers.call_unless_silent(node, search, ANSWER_TIMEOUT);
+            let Some(Ok(reply)) = asked.await else {
                 // The other devices would wait as long again. Their searches ask the next leaders.
                 self.0.lock().remove(&node);
                 return;

@@ -8,11 +8,10 @@ use std::time::Duration;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
-use meridian_core::shards::{CommandRefusal, FixesPublish};
+use meridian_core::shards::{CommandRefusal, FixesPublish, SLOW_COMMAND_TIMEOUT, Shard};
 use meridian_core::tracking::DeviceHome;
 
 use super::devices::ConnectionDevices;
-use super::published::unless_leaderless;
 
 /// Interval between two checks whether fixes of the device are still being redirected.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -117,16 +116,25 @@ impl Crossing {
                 }
                 Ok(())
             };
-            unless_leaderless(broker.shards.get(to), redirected).await?;
+            unless_stalled(broker.shards.get(to), redirected).await?;
             let mut before = self.before.clone();
             before.extend(tracking.shards_before_move(device));
             for shard in before {
                 let shard = broker.shards.get(shard);
-                unless_leaderless(shard, shard.drained()).await?;
+                unless_stalled(shard, shard.drained()).await?;
             }
             if !tracking.redirects.has(device) {
                 return Ok(());
             }
         }
     }
+}
+
+/// Runs `work`, which waits for `shard`, unless its log stands still.
+async fn unless_stalled(
+    shard: &Shard,
+    work: impl Future<Output = Result<(), CommandRefusal>>,
+) -> Result<(), CommandRefusal> {
+    let done = shard.timeout_without_progress(SLOW_COMMAND_TIMEOUT, work);
+    done.await.unwrap_or(Err(CommandRefusal::Unavailable))
 }

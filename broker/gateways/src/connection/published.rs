@@ -6,20 +6,10 @@ use std::time::Duration;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::{ShardIndex, ShardMap};
-use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_mqtt::topic::TopicName;
 
 /// How long a client waits for a shard whose leader was lost: longer than an election takes.
 pub(super) const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Runs `work`, which waits for `shard`, unless its log stands still for longer than an election.
-pub(super) async fn unless_leaderless(
-    shard: &Shard,
-    work: impl Future<Output = Result<(), CommandRefusal>>,
-) -> Result<(), CommandRefusal> {
-    let done = shard.timeout_without_progress(NEW_LEADER_TIMEOUT, work);
-    done.await.unwrap_or(Err(CommandRefusal::Unavailable))
-}
 
 /// The shards that have publications of a connection whose effect may still be to come. The
 /// client's next request must find them in effect.
@@ -74,7 +64,9 @@ impl PendingShards {
             .map(|shard| async move {
                 let begun = runtime::now();
                 if published.may_include(shard.index) {
-                    let _no_leader = unless_leaderless(shard, shard.drained()).await;
+                    let drained =
+                        shard.timeout_without_progress(NEW_LEADER_TIMEOUT, shard.drained());
+                    let _no_leader = drained.await;
                 } else if !broker.is_alone && shard.has_replica() {
                     shard.catch_up(NEW_LEADER_TIMEOUT).await;
                 }

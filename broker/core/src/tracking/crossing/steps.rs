@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::ANSWER_TIMEOUT;
 use crate::router::ShardIndex;
-use crate::shards::{CommandRefusal, Proposal, Respondent, Shard, Waiter};
+use crate::shards::{CommandRefusal, Proposal, Respondent, SLOW_COMMAND_TIMEOUT, Shard, Waiter};
 use crate::tracking::Tracking;
 use crate::tracking::questions::LeftPosition;
 use crate::tracking::traces::{DeviceLocation, Searched};
@@ -83,7 +83,7 @@ impl Tracking {
         command: log::command::Body,
     ) -> Result<Reply, CommandRefusal> {
         let shard = self.shards.get(shard);
-        let reply = shard.timeout_without_progress(ANSWER_TIMEOUT, shard.propose(command));
+        let reply = shard.timeout_without_progress(SLOW_COMMAND_TIMEOUT, shard.propose(command));
         match reply.await.unwrap_or(Err(CommandRefusal::Unknown))? {
             Reply::Moved(_) => Err(CommandRefusal::Moved),
             reply => Ok(reply),
@@ -114,7 +114,11 @@ impl Tracking {
             Some(leader) if leader == self.id => self.release_here(release).await?,
             Some(leader) => {
                 let peers = &self.dispatch.peers;
-                peers.call(leader, release, ANSWER_TIMEOUT).await?
+                tokio::select! {
+                    biased;
+                    index = peers.call(leader, release, SLOW_COMMAND_TIMEOUT) => index?,
+                    () = shard.leader.changed() => return Err(CommandRefusal::Unknown),
+                }
             }
             None => return Err(CommandRefusal::Unavailable),
         };
@@ -157,7 +161,7 @@ impl Tracking {
             },
         };
         shard.submit_with(Box::new(proposal)).await;
-        match runtime::timeout(ANSWER_TIMEOUT, answer).await {
+        match runtime::timeout(SLOW_COMMAND_TIMEOUT, answer).await {
             Ok(Ok(reply)) => reply.map(|_| shard.group.status().applied_index),
             Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
         }

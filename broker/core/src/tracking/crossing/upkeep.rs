@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,8 +20,7 @@ use crate::tracking::traces::{DeviceLocation, trace_in};
 
 /// Interval between two checks for unfinished moves.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before a device returns from the region of a late fix. By then the fix is judged, and
-/// further late ones may have followed it.
+/// Delay before a device returns from the region of a late fix. Further late ones may follow it.
 const RETURN_DELAY: Duration = Duration::from_secs(2);
 
 /// Completes unfinished moves of devices, in the shards that this node leads, and returns devices
@@ -71,7 +71,9 @@ impl Tracking {
         let due = {
             let mut crossed = self.crossed.moved.lock();
             let all = std::mem::take(&mut *crossed).into_iter();
-            let is_due = |(_, last): &(String, LastFix)| runtime::since(last.since) >= RETURN_DELAY;
+            let is_due = |(device, last): &(String, LastFix)| {
+                runtime::since(last.since) >= RETURN_DELAY && !self.may_await_fixes(device)
+            };
             let (due, rest): (BTreeMap<_, _>, BTreeMap<_, _>) = all.partition(is_due);
             *crossed = rest;
             due
@@ -89,6 +91,15 @@ impl Tracking {
                 return;
             }
         }
+    }
+
+    /// Whether fixes of a device may be on their way from this node to a log. Until they are there,
+    /// each move looks like one for a late fix.
+    fn may_await_fixes(&self, device: &str) -> bool {
+        // Fixes that wait for room in a queue are noted nowhere.
+        self.shards.is_overloaded.load(Ordering::Relaxed)
+            || (self.shards.iter()).any(|shard| shard.has_fixes_under_way(device))
+            || self.redirects.has(device)
     }
 
     /// Number of devices that the upkeep of moves handles at the same time.
