@@ -252,8 +252,11 @@ fn s24_a_broken_file_is_refused_at_the_start_and_changes_nothing_later() {
         (answers("a"), answers("b")),
         (ReasonCode::Success, ReasonCode::NotAuthorized)
     );
+    let reloads = broker.log().matches("Reloaded").count();
     files.write("acl.toml", "");
     wait_for_log(&broker, "no client may publish or subscribe", 1);
+    // The node writes that warning before the rules are in force.
+    wait_for_log(&broker, "Reloaded", reloads + 1);
     assert_eq!(
         (answers("a"), answers("b")),
         (ReasonCode::NotAuthorized, ReasonCode::NotAuthorized)
