@@ -65,14 +65,14 @@ impl Shards {
 
     /// The same for a cluster that may be too slow to confirm its leader in time.
     pub async fn catch_up_patiently(&self, shard: &Shard, timeout: Duration) -> bool {
-        let caught_up = async {
+        let caught_up = Box::pin(async {
             tokio::select! {
                 biased;
                 true = self.catch_up_with(shard, timeout) => true,
                 true = shard.catch_up_by_entry() => true,
                 else => false,
             }
-        };
+        });
         shard
             .unless_down(runtime::timeout(timeout, caught_up))
             .await

@@ -28,8 +28,8 @@ use crate::shards::{COMMAND_TIMEOUT, CommandRefusal};
 
 /// Maximum time for which a publish waits while the state of its device comes no step nearer.
 const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for one answer of a shard's leader.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time in which a log that works applies an entry.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Number of devices whose moves are completed at the same time, if other nodes must be asked:
@@ -208,7 +208,7 @@ impl Tracking {
         to: ShardIndex,
         done: Result<Option<ExpectedTrace>, CommandRefusal>,
     ) -> bool {
-        let progresses = |shard| self.shards.get(shard).time_without_progress() < ANSWER_TIMEOUT;
+        let progresses = |shard| self.shards.get(shard).time_without_progress() < ENTRY_TIMEOUT;
         match (done, search.newest()) {
             (Err(CommandRefusal::Unknown), Some((from, _))) => progresses(from) && progresses(to),
             _ => matches!(done, Ok(Some(_))),

@@ -12,7 +12,7 @@ use meridian_proto::v1 as events;
 use meridian_shard::{Reply, log};
 use tokio::sync::oneshot;
 
-use super::ANSWER_TIMEOUT;
+use super::ENTRY_TIMEOUT;
 use crate::router::ShardIndex;
 use crate::shards::{CommandRefusal, Proposal, Respondent, SLOW_COMMAND_TIMEOUT, Shard, Waiter};
 use crate::tracking::Tracking;
@@ -122,7 +122,7 @@ impl Tracking {
             }
             None => return Err(CommandRefusal::Unavailable),
         };
-        match shard.has_applied(index, ANSWER_TIMEOUT).await || !shard.has_replica() {
+        match shard.has_applied(index, ENTRY_TIMEOUT).await || !shard.has_replica() {
             true => Ok(()),
             false => Err(CommandRefusal::Unknown),
         }
