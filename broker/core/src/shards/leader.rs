@@ -29,8 +29,8 @@ use super::serving_lease::ServingLease;
 use super::ticks::Ticks;
 use crate::call::{Call, CallError, ReadIndexCall, call_node};
 
-/// Maximum time for appending an entry. After it, the outcome counts as unknown.
-pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time in which a log that works commits an entry. After it, the outcome counts as unknown.
+pub(crate) const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for which a reader waits for its replica to catch up.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a leader checks that it still has a majority.
@@ -110,7 +110,7 @@ impl Leader {
     }
 
     /// Appends an entry of the run `boot` of this node, and returns when it is committed. Without a
-    /// replica here, the leader answers its commands. The caller gives up after [`APPEND_TIMEOUT`].
+    /// replica here, the leader answers its commands. The caller gives up after [`ENTRY_TIMEOUT`].
     pub(crate) async fn append(
         &self,
         entry: Bytes,
@@ -125,7 +125,7 @@ impl Leader {
             entry,
             answers_for_boot: (!self.usage.is_in_use()).then_some(boot),
         });
-        match self.request(leader, append, APPEND_TIMEOUT).await {
+        match self.request(leader, append, ENTRY_TIMEOUT).await {
             Ok(v1::reply::Body::Done(true)) => Ok(None),
             Ok(v1::reply::Body::Answers(answers)) => Ok(Some(answers)),
             _ => Err(AppendError::NotNow),
@@ -146,7 +146,7 @@ impl Leader {
         entry: Bytes,
         attachment: Option<Arc<Attachment>>,
     ) -> Result<(), AppendError> {
-        let proposed = runtime::timeout(APPEND_TIMEOUT, self.propose(entry, attachment));
+        let proposed = runtime::timeout(ENTRY_TIMEOUT, self.propose(entry, attachment));
         proposed.await.unwrap_or(Err(AppendError::NotNow))
     }
 
@@ -413,7 +413,7 @@ pub(crate) async fn follow(
         // A replica that is aside may be elected, but the shard does not show its state yet.
         let is_in_use = *usage.borrow_and_update();
         let begins = leads && is_in_use && !leading.leads();
-        if begins && group.linearize(APPEND_TIMEOUT).await.is_ok() {
+        if begins && group.linearize(ENTRY_TIMEOUT).await.is_ok() {
             admission.lock().forget_pending();
             leading.renew(group.quorum_acked());
             leading.set(term);

@@ -74,7 +74,7 @@ pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, Redirect
 pub(crate) use held_ids::{HeldIds, WillIds};
 pub use homes::SessionPlace;
 pub use intake::{Gate, Intake};
-pub(crate) use leader::{Leader, Leading};
+pub(crate) use leader::{ENTRY_TIMEOUT, Leader, Leading};
 pub use load::{LoadCounter, LoadCounts};
 pub use machine::{EffectSink, MetaMachine, ShardMachine, StateSource, Store, decode_entry};
 use meridian_base::runtime;
@@ -116,7 +116,7 @@ use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of a command in a log that is slow but works: it waits for the entry before it, and
 /// then for its own.
-pub const SLOW_COMMAND_TIMEOUT: Duration = leader::APPEND_TIMEOUT.saturating_mul(2);
+pub const SLOW_COMMAND_TIMEOUT: Duration = ENTRY_TIMEOUT.saturating_mul(2);
 /// Maximum wait for room among the commands of a shard whose log stands still. After it, the
 /// command is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -29,7 +29,7 @@ use meridian_shard::{NodeRun, log};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
-use super::leader::{APPEND_TIMEOUT, AppendError, Leader};
+use super::leader::{AppendError, ENTRY_TIMEOUT, Leader};
 use super::proposal::Proposal;
 use super::queue::Queued;
 use super::rounds::Rounds;
@@ -146,7 +146,7 @@ async fn put(
                     appended = &mut append => break appended,
                     () = leader.changed() => break Err(AppendError::NotNow),
                     () = poll_fn(|context| timer.poll(context)) => {
-                        if runtime::since(begun) >= APPEND_TIMEOUT {
+                        if runtime::since(begun) >= ENTRY_TIMEOUT {
                             break Err(AppendError::NotNow);
                         }
                         timer.reset(runtime::now() + POLL_INTERVAL);

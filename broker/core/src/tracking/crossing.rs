@@ -24,12 +24,10 @@ use super::Tracking;
 use super::search::EXISTS_TIMEOUT;
 use super::traces::{DeviceLocation, DeviceSearch, Searched};
 use crate::router::ShardIndex;
-use crate::shards::{COMMAND_TIMEOUT, CommandRefusal};
+use crate::shards::{COMMAND_TIMEOUT, CommandRefusal, ENTRY_TIMEOUT};
 
 /// Maximum time for which a publish waits while the state of its device comes no step nearer.
 const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time in which a log that works applies an entry.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Number of devices whose moves are completed at the same time, if other nodes must be asked:

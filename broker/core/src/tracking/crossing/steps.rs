@@ -12,9 +12,10 @@ use meridian_proto::v1 as events;
 use meridian_shard::{Reply, log};
 use tokio::sync::oneshot;
 
-use super::ENTRY_TIMEOUT;
 use crate::router::ShardIndex;
-use crate::shards::{CommandRefusal, Proposal, Respondent, SLOW_COMMAND_TIMEOUT, Shard, Waiter};
+use crate::shards::{
+    CommandRefusal, ENTRY_TIMEOUT, Proposal, Respondent, SLOW_COMMAND_TIMEOUT, Shard, Waiter,
+};
 use crate::tracking::Tracking;
 use crate::tracking::questions::LeftPosition;
 use crate::tracking::traces::{DeviceLocation, Searched};
