@@ -10,7 +10,7 @@ use meridian_shard::SessionEpoch;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use super::mailbox::SessionHandle;
+use super::handle::SessionHandle;
 use super::subscriptions::Subscriptions;
 use crate::router::ShardIndex;
 

@@ -6,7 +6,7 @@ use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::Offset;
 
-use super::mailbox::SessionHandle;
+use super::handle::SessionHandle;
 use crate::offset::SharedOffset;
 use crate::router::{Reach, ShardIndex, ShardMap};
 

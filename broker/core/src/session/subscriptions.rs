@@ -18,8 +18,8 @@ use meridian_shard::log;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use super::handle::SessionHandle;
 use super::levels::SubscribedLevels;
-use super::mailbox::SessionHandle;
 use super::route::{MessageSource, Route, RouteOptions};
 use super::shared::{Division, SharedStrategy};
 use crate::router::{
