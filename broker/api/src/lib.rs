@@ -146,10 +146,11 @@ pub fn router(api: Arc<Api>) -> Router {
     let authorise = middleware::from_fn_with_state(Arc::clone(&api), guard::authorise);
     let admit_page = middleware::from_fn_with_state(Arc::clone(&api), guard::admit_page);
     let protect = middleware::from_fn_with_state(Arc::clone(&api), guard::protect);
-    Router::from(routes::guarded())
+    routes::guarded()
+        .router()
         .route_layer(authorise)
         .merge(dashboard::routes().route_layer(admit_page))
-        .merge(Router::from(routes::open()))
+        .merge(routes::open().router())
         .fallback(|| async {
             HttpProblem::not_found(
                 "no such page; the API is under /api/v1, and /openapi.json describes it",

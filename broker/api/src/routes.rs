@@ -1,37 +1,32 @@
 //! All routes of the API. The router and the OpenAPI document are both made from this list, and a
 //! handler without a description (`#[utoipa::path]`) cannot be on it.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use axum::handler::Handler;
 use axum::http::header;
 use axum::response::IntoResponse;
-use utoipa_axum::router::OpenApiRouter;
 
 use crate::access::{redirect, sign_in};
 use crate::devices::{self, forget, position_stream, positions, trips};
-use crate::http::route::{BoxedHandler, ListedRoute, RouteDescription};
+use crate::http::route::{BoxedHandler, ListedRoute, RouteDescription, Routes};
 use crate::notifications::{self, rules};
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
 use crate::{
-    Api, accounts, acknowledgements, addresses, alerts, commands, fences, graphql, jobs, links,
-    openapi, publish, push, report_schedules, reports, severities, tenants, vehicles,
+    accounts, acknowledgements, addresses, alerts, commands, fences, graphql, jobs, links, openapi,
+    publish, push, report_schedules, reports, severities, tenants, vehicles,
 };
-
-type Routes = OpenApiRouter<Arc<Api>>;
 
 /// The handlers, by their tags in the document.
 macro_rules! tagged {
     ($($tag:literal: $($($handler:ident)::+),+;)+) => {
-        [$($(ListedRoute {
+        Routes(vec![$($(ListedRoute {
             tag: $tag,
             description: description!([] $($handler)+),
             handler: BoxedHandler(|request, api| Handler::call($($handler)::+, request, api)),
-        }),+),+]
-        .into_iter()
-        .fold(Routes::default(), |routes, route| routes.routes(route.described()))
+        }),+),+])
     };
 }
 
@@ -109,7 +104,7 @@ pub(crate) fn guarded() -> Routes {
 #[must_use]
 pub fn openapi_text() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| {
-        let document = openapi::document(open().into_openapi(), guarded().into_openapi());
+        let document = openapi::document(open().openapi(), guarded().openapi());
         format!("{document:#}")
     });
     &TEXT

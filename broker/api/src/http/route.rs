@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::Extension;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::response::Response;
 use axum::routing::MethodRouter;
+use axum::{Extension, Router};
 use futures::future::BoxFuture;
 use utoipa::__dev::SchemaReferences;
-use utoipa::openapi::path::{HttpMethod, Operation, ParameterIn, Paths};
-use utoipa::openapi::{RefOr, Schema};
+use utoipa::openapi::path::{HttpMethod, Operation, ParameterIn};
+use utoipa::openapi::{Components, OpenApi, RefOr, Schema};
 use utoipa_axum::PathItemExt as _;
-use utoipa_axum::router::UtoipaMethodRouter;
 
 use super::request::Described;
 use crate::Api;
@@ -33,60 +32,74 @@ impl Handler<(), Arc<Api>> for BoxedHandler {
     }
 }
 
-/// The description that `#[utoipa::path]` gives a handler.
+/// The schemas of bodies, by name.
+type Schemas = Vec<(String, RefOr<Schema>)>;
+
+/// The description that `#[utoipa::path]` gives a handler. Its parts are made on demand, because a
+/// node that starts needs no schemas.
 pub(crate) struct RouteDescription {
-    path: String,
-    methods: Vec<HttpMethod>,
-    operation: Operation,
-    schemas: Vec<(String, RefOr<Schema>)>,
+    path: fn() -> String,
+    methods: fn() -> Vec<HttpMethod>,
+    operation: fn() -> Operation,
+    add_schemas: fn(&mut Schemas),
 }
 
 impl RouteDescription {
-    pub(crate) fn of<P: utoipa::Path + SchemaReferences>() -> Box<Self> {
-        let mut schemas = Vec::new();
-        P::schemas(&mut schemas);
-        Box::new(RouteDescription {
-            path: P::path(),
-            methods: P::methods(),
-            operation: P::operation(),
-            schemas,
-        })
+    pub(crate) fn of<P: utoipa::Path + SchemaReferences>() -> Self {
+        RouteDescription {
+            path: P::path,
+            methods: P::methods,
+            operation: P::operation,
+            add_schemas: P::schemas,
+        }
+    }
+
+    fn query_parameters(&self) -> Described {
+        let parameters = (self.operation)().parameters.into_iter().flatten();
+        let names = parameters.filter_map(|parameter| match parameter {
+            RefOr::T(given) if given.parameter_in == ParameterIn::Query => Some(given.name),
+            _ => None,
+        });
+        Described(names.collect())
     }
 }
 
 /// An entry of the list of routes.
 pub(crate) struct ListedRoute {
     pub(crate) tag: &'static str,
-    /// Boxed, because the whole list is on the stack.
-    pub(crate) description: Box<RouteDescription>,
+    pub(crate) description: RouteDescription,
     pub(crate) handler: BoxedHandler,
 }
 
-impl ListedRoute {
-    /// Gives the operation its tag, and its requests the names of the described parameters.
-    pub(crate) fn described(self) -> UtoipaMethodRouter<Arc<Api>> {
-        let RouteDescription {
-            path,
-            methods,
-            mut operation,
-            schemas,
-        } = *self.description;
-        operation.tags = Some(vec![self.tag.to_owned()]);
-        let mut names = Vec::new();
-        for parameter in operation.parameters.iter().flatten() {
-            if let RefOr::T(parameter) = parameter
-                && parameter.parameter_in == ParameterIn::Query
-            {
-                names.push(parameter.name.clone());
+/// A list of routes.
+pub(crate) struct Routes(pub(crate) Vec<ListedRoute>);
+
+impl Routes {
+    /// The router, which gives each request the names of the described parameters.
+    pub(crate) fn router(&self) -> Router<Arc<Api>> {
+        self.0.iter().fold(Router::new(), |router, route| {
+            let mut methods = MethodRouter::new();
+            for method in (route.description.methods)() {
+                methods = methods.on(method.to_method_filter(), route.handler.clone());
             }
+            let described = Extension(route.description.query_parameters());
+            router.route(&(route.description.path)(), methods.route_layer(described))
+        })
+    }
+
+    /// The operations with their tags, and the schemas that they name.
+    pub(crate) fn openapi(&self) -> OpenApi {
+        let (mut document, mut schemas) = (OpenApi::default(), Schemas::new());
+        for route in &self.0 {
+            let description = &route.description;
+            let mut operation = (description.operation)();
+            operation.tags = Some(vec![route.tag.to_owned()]);
+            let (path, methods) = ((description.path)(), (description.methods)());
+            document.paths.add_path_operation(path, methods, operation);
+            (description.add_schemas)(&mut schemas);
         }
-        let mut router = MethodRouter::new();
-        for method in &methods {
-            router = router.on(method.to_method_filter(), self.handler.clone());
-        }
-        let mut paths = Paths::new();
-        paths.add_path_operation(path, methods, operation);
-        let router = router.route_layer(Extension(Described(names.into())));
-        (schemas, paths, router)
+        let components = document.components.insert(Components::new());
+        components.schemas.extend(schemas);
+        document
     }
 }
