@@ -15,6 +15,7 @@ use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::problems::Problems;
+use crate::runtime;
 
 /// Interval of the checks. A change is in force after at most three of them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -162,7 +163,7 @@ pub fn watch(
         loop {
             let mut asker = None;
             let asked = tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL) => false,
+                () = runtime::sleep_interval(POLL_INTERVAL) => false,
                 Some(()) = hangup.recv() => true,
                 Some(request) = requests.recv() => {
                     asker = Some(request);

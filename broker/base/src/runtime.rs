@@ -5,6 +5,7 @@
 //! that depends on a seed. Sockets, the HTTP API and the command line are never simulated, and use
 //! tokio directly.
 
+mod periodic;
 mod waits;
 
 use std::any::Any;
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+pub use periodic::sleep_interval;
 pub use waits::{poll_until, retry_until, wait_until};
 
 /// Replaces the clocks and tokio in a simulation, for the node whose task runs now.

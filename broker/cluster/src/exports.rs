@@ -148,7 +148,7 @@ pub async fn run(groups: Arc<LocalGroups>, mut stop: watch::Receiver<bool>) {
             POLL_INTERVAL
         };
         tokio::select! {
-            () = runtime::sleep(pause) => {}
+            () = runtime::sleep_interval(pause) => {}
             _ = changed.changed() => {}
             _ = stop.changed() => {}
         }

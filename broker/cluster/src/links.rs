@@ -218,7 +218,7 @@ pub async fn run(links: Arc<Links>, membership: Arc<Membership>, mut stop: watch
             }
         }
         tokio::select! {
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
         }
     }

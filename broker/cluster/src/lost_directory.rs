@@ -50,7 +50,7 @@ pub async fn run(groups: Arc<LocalGroups>, vitals: Arc<Vitals>, mut stop: watch:
             );
             return storage.give_up_lost_directory();
         }
-        runtime::sleep(POLL_INTERVAL).await;
+        runtime::sleep_interval(POLL_INTERVAL).await;
     }
 }
 

@@ -225,7 +225,7 @@ pub async fn run(placer: Arc<GroupPlacer>, mut stop: watch::Receiver<bool>) {
         }
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = vitals.changed() => {}
             _ = stop.changed() => return,
         }

@@ -175,7 +175,7 @@ impl PasswordFetcher {
             self.exchange.verified.sweep(&*self.hash_of);
             self.round().await;
             tokio::select! {
-                () = runtime::sleep(ROUND_INTERVAL) => {}
+                () = runtime::sleep_interval(ROUND_INTERVAL) => {}
                 _ = stop.changed() => {}
             }
         }

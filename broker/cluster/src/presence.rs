@@ -60,7 +60,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         }
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = changed.changed() => {}
             _ = stop.changed() => {}
         }

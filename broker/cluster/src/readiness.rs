@@ -282,7 +282,7 @@ pub async fn run_kept_out(
     while !*stop.borrow() {
         since = redirect_clients(&readiness, &registry, since);
         tokio::select! {
-            () = runtime::sleep(LINKS_INTERVAL) => {}
+            () = runtime::sleep_interval(LINKS_INTERVAL) => {}
             _ = stop.changed() => {}
         }
     }
@@ -309,7 +309,7 @@ pub async fn run(readiness: Arc<Readiness>, mut stop: watch::Receiver<bool>) {
             logged = now;
         }
         tokio::select! {
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
         }
     }

@@ -52,7 +52,7 @@ pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
         };
         tokio::select! {
             biased;
-            () = runtime::sleep(pause) => {}
+            () = runtime::sleep_interval(pause) => {}
             _ = changed.changed() => {}
             _ = stop.changed() => {}
         }

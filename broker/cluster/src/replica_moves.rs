@@ -291,14 +291,14 @@ pub(super) async fn run(
     // A replica that leads must not wait until the leader of another shard has answered.
     let changes = async {
         while !*stop.borrow() {
-            runtime::sleep(mover.change_replicas().await).await;
+            runtime::sleep_interval(mover.change_replicas().await).await;
         }
     };
     let releases = async {
         let mut unused = BTreeMap::new();
         while !*stop.borrow() {
             mover.release_replicas(&mut unused).await;
-            runtime::sleep(IDLE_POLL_INTERVAL).await;
+            runtime::sleep_interval(IDLE_POLL_INTERVAL).await;
         }
     };
     join(changes, releases).await;

@@ -50,7 +50,7 @@ pub async fn run(others: Arc<OtherNodes>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
         find_members(&others).await;
         tokio::select! {
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
         }
     }

@@ -248,7 +248,7 @@ pub async fn run(standby: Arc<Standby>, mut stop: watch::Receiver<bool>) {
             } else {
                 *standby.complete.lock() = None;
             }
-            runtime::sleep(POLL_INTERVAL).await;
+            runtime::sleep_interval(POLL_INTERVAL).await;
         };
         tokio::select! {
             () = measured => {}

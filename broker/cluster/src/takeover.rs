@@ -258,7 +258,7 @@ pub async fn run(voter: Arc<TakeoverVoter>, mut stop: watch::Receiver<bool>) {
             }
         }
         tokio::select! {
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
         }
     }

@@ -207,7 +207,7 @@ async fn report_unread(
             let written = here.map(|(_, sink)| sink.cursor(&shard.name)).min();
             shard.written.store(written.map(Offset));
         }
-        runtime::sleep(REPORT_INTERVAL).await;
+        runtime::sleep_interval(REPORT_INTERVAL).await;
     }
 }
 

@@ -48,7 +48,7 @@ pub async fn run<D: Duty>(mut duty: D, meta: Arc<MetaLog>, problems: Problems) {
     };
     let (mut term, mut begun) = (None, runtime::now());
     loop {
-        runtime::sleep_until(begun + D::INTERVAL).await;
+        runtime::sleep_interval(D::INTERVAL.saturating_sub(runtime::since(begun))).await;
         begun = runtime::now();
         let is_leader = meta.group().is_leader();
         if is_leader && !duty.has_work() {

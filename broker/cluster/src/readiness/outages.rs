@@ -31,7 +31,7 @@ impl Readiness {
             return;
         }
         loop {
-            runtime::sleep(if unled.is_empty() {
+            runtime::sleep_interval(if unled.is_empty() {
                 POLL_INTERVAL
             } else {
                 OUTAGE_INTERVAL

@@ -157,7 +157,7 @@ impl SinkCursors {
                 }
             }
             tokio::select! {
-                () = runtime::sleep(INTERVAL) => {}
+                () = runtime::sleep_interval(INTERVAL) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }

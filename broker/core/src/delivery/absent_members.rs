@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn run(subscriptions: &Subscriptions, home: &Shard) {
     let mut absent_since = BTreeMap::new();
     loop {
-        runtime::sleep(POLL_INTERVAL).await;
+        runtime::sleep_interval(POLL_INTERVAL).await;
         let before = std::mem::take(&mut absent_since);
         for away in absent(subscriptions, home) {
             let key = (away.connection_epoch, away.group.clone());

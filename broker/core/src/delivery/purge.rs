@@ -31,7 +31,7 @@ pub async fn run(shards: Arc<Shards>, access: Arc<Access>, mut stop: watch::Rece
     loop {
         tokio::select! {
             biased;
-            () = meridian_base::runtime::sleep(POLL_INTERVAL) => {}
+            () = meridian_base::runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = stop.changed() => return,
         }
         let generation = access.generation();

@@ -50,7 +50,7 @@ pub(super) async fn run(
             .offline_queue
             .budget
             .measure(&subscribed_homes(shards, &dispatch.subscriptions));
-        runtime::sleep(POLL_INTERVAL).await;
+        runtime::sleep_interval(POLL_INTERVAL).await;
         let Some(now_ms) = source.leader.now_ms() else {
             continue;
         };

@@ -162,7 +162,7 @@ impl HistoryKeeper {
 /// Waits for the next look for work. Returns the rules of the history, and the clock of the log.
 async fn next_round(shard: &Shard, interval: Duration) -> (log::HistoryRules, i64) {
     loop {
-        runtime::sleep(interval).await;
+        runtime::sleep_interval(interval).await;
         let rules = shard.state.lock().settings().history;
         if let Some(round) = rules.zip(shard.leader.now_ms()) {
             return round;

@@ -430,7 +430,7 @@ pub(crate) async fn follow(
         let rests = follows && follower && leading.has_caught_up() || !is_in_use && !leads;
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL), if !rests => {}
+            () = runtime::sleep_interval(POLL_INTERVAL), if !rests => {}
             changed = watch.changed() => if changed.is_err() { return },
             _ = usage.changed() => {}
             _ = stop.changed() => {}

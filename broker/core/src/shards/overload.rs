@@ -40,7 +40,7 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
     let (mut streak, mut was_overloaded) = (0_u8, false);
     let mut before = (runtime::now(), busy_time());
     loop {
-        runtime::sleep(POLL_INTERVAL).await;
+        runtime::sleep_interval(POLL_INTERVAL).await;
         let waits = shards.iter().map(|shard| LongestWait {
             time: shard.take_longest_wait(),
             shard: &shard.name,

@@ -46,7 +46,7 @@ pub(crate) async fn run(
         }
         tokio::select! {
             biased;
-            () = runtime::sleep(TICK_INTERVAL), if is_leader => {}
+            () = runtime::sleep_interval(TICK_INTERVAL), if is_leader => {}
             _ = leads.changed() => continue,
             _ = stop.changed() => return,
         }

@@ -60,7 +60,7 @@ pub async fn run(
         let is_leader = shard.leading.leads();
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL), if is_leader || !has_format_7 => {}
+            () = runtime::sleep_interval(POLL_INTERVAL), if is_leader || !has_format_7 => {}
             _ = changed.changed() => {}
             _ = leads.changed() => {}
             _ = stop.changed() => {}

@@ -87,7 +87,7 @@ pub(super) async fn run(node: Arc<Node>) {
                 pause = RETRY_AFTER;
             }
         }
-        runtime::sleep(pause).await;
+        runtime::sleep_interval(pause).await;
     }
 }
 

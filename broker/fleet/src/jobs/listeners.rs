@@ -59,7 +59,7 @@ pub(super) async fn report(node: Arc<Node>) {
     let id = node.id.0.to_string();
     let mut windows = JobWindows::default();
     loop {
-        runtime::sleep(REPORT_INTERVAL).await;
+        runtime::sleep_interval(REPORT_INTERVAL).await;
         let last = reports.get(&id).unwrap_or_default();
         // The runner cannot read the devices either, and checks each of them before it sends.
         let Ok(listeners) = own_listeners(&node, &mut windows, &last).await else {

@@ -78,7 +78,7 @@ pub(super) async fn follow(node: Arc<Node>) {
         let tried = runtime::now();
         while is_in_force(&node, &users) && (result.is_ok() || runtime::since(tried) < RETRY_DELAY)
         {
-            runtime::sleep(POLL_INTERVAL).await;
+            runtime::sleep_interval(POLL_INTERVAL).await;
         }
     }
     // A node without a file proves its users in another way, and they keep their sessions.

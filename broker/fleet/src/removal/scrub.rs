@@ -73,7 +73,7 @@ enum NodeScrubError {
 pub(super) async fn follow(node: Arc<Node>) {
     let (problems, mut delay) = (&node.cluster.problems, RETRY_DELAYS.0);
     loop {
-        runtime::sleep(POLL_INTERVAL).await;
+        runtime::sleep_interval(POLL_INTERVAL).await;
         let request = ScrubPlan::read(&node).begun;
         let Err(error) = scrub_upto(&node, request).await else {
             problems.resolve(SCRUB_FAILED, "");

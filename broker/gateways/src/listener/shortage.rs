@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use meridian_base::descriptors;
 use meridian_base::problems::Problems;
+use meridian_base::{descriptors, runtime};
 use rustix::io::Errno;
 use tokio::net::TcpListener;
 
@@ -93,7 +93,7 @@ impl SharedLimits {
     pub async fn report_shortages(self, problems: Problems) {
         let (mut slots, mut files) = (RefusalCounter::default(), RefusalCounter::default());
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            runtime::sleep_interval(POLL_INTERVAL).await;
             let (usage, now) = (self.slots.usage(), Instant::now());
             if slots.is_short(usage.refused, usage.taken < usage.max, now) {
                 let reason = format!(

@@ -31,7 +31,7 @@ pub async fn run(tracking: Arc<Tracking>, mut stop: watch::Receiver<bool>) {
     loop {
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL) => {}
+            () = runtime::sleep_interval(POLL_INTERVAL) => {}
             _ = stop.changed() => return,
         }
         for shard in tracking.shards.iter() {
