@@ -8,11 +8,12 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 from conftest import Broker, free_port
+from noon import NOON_ZONE
 from playwright.sync_api import expect
 from pmtiles_file import file_of_streets
 
@@ -294,9 +295,7 @@ def put_circle(broker, name, lat, lon):
 
 
 def test_yesterday_at_14_is_three_steps_away_and_can_be_replayed(node, open_page):
-    # In this zone it is about noon, so the day does not change during the test.
-    hours = 12 - datetime.now(UTC).hour
-    now = datetime.now(timezone(timedelta(hours=hours)))
+    now = datetime.now(NOON_ZONE)
     begins = (now - timedelta(days=1)).replace(hour=13, minute=30, second=0, microsecond=0)
     publish(node, "clock", 0, 50, 10)
     wait_for_history(node, "clock")
@@ -311,7 +310,7 @@ def test_yesterday_at_14_is_three_steps_away_and_can_be_replayed(node, open_page
         for minutes, lat in way]))
     first_entries(node.http, "devices/tipper-1/trips?since=2020-01-01T00:00:00Z",
                   lambda trips: len(trips) == 2 and trips[1]["end"])
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", timezone_id=f"Etc/GMT{-hours:+}")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", timezone_id=NOON_ZONE.key)
     expect(page.get_by_role("option", name="tipper-1")).to_be_visible()
     page.get_by_label("Find a vehicle or a fence").fill("tipp")
     page.keyboard.press("Enter")

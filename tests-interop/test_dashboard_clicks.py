@@ -6,9 +6,10 @@ The browser does the counting. A drag is one click, and a choice from a list is 
 import re
 import time
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import datetime, timedelta
 
 import pytest
+from noon import NOON_ZONE
 from plain_node import running, until
 from playwright.sync_api import expect
 
@@ -18,14 +19,12 @@ window.clicks = 0;
 addEventListener('pointerdown', () => { clicks += 1 }, true);
 addEventListener('change', ({ target }) => { if (target.matches('select')) clicks += 2 }, true);"""
 SCREENS = {"desk": {"width": 1280, "height": 760}, "phone": {"width": 390, "height": 760}}
-# In this zone it is about noon, so the day does not change during the test.
-HOURS = 12 - datetime.now(UTC).hour
 
 
 @pytest.fixture
 def node(tmp_path):
     """A tipper that drove to the quarry yesterday before 14:00, and is in the depot now."""
-    yesterday = datetime.now(timezone(timedelta(hours=HOURS))) - timedelta(days=1)
+    yesterday = datetime.now(NOON_ZONE) - timedelta(days=1)
     begins = yesterday.replace(hour=13, minute=30, second=0).timestamp()
     way = [(0, 63), (10, 63), *((10 + step, 63 + step / 100) for step in range(1, 11)),
            (29, 63.1), (50, 63.1)]
@@ -140,7 +139,7 @@ def tasks_with_alerts(page, task, node):
 
 @pytest.mark.parametrize("screen", SCREENS)
 def test_no_task_takes_more_than_five_clicks(node, open_page, screen):
-    page = open_page("about:blank", viewport=SCREENS[screen], timezone_id=f"Etc/GMT{-HOURS:+}",
+    page = open_page("about:blank", viewport=SCREENS[screen], timezone_id=NOON_ZONE.key,
                      permissions=["notifications", "clipboard-write"])
     page.add_init_script(COUNT_CLICKS)
     page.goto(node.url)

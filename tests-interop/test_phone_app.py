@@ -8,6 +8,7 @@ from pathlib import Path
 
 from conftest import Broker, configure, free_port
 from fleet_api import done, get, until
+from noon import NOON_ZONE
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -39,12 +40,10 @@ def test_the_screens_of_the_phone_app(tmp_path: Path) -> None:
     with (tmp_path / "meridian.toml").open("a") as file:
         file.write(f'[dashboard]\nnodes = ["{addresses["alias"]}"]\n'
                    f'map = "{ROOT}/broker/meridian/src/cli/demo/helsinki/map.pmtiles"\n')
-    # It is about noon in this zone, so neither the trip nor the test passes midnight.
-    zone = f"Etc/GMT{time.gmtime().tm_hour - 12:+d}"
     try:
         node.start()
         add_fleet(node)
-        environment = os.environ | {"MERIDIAN_NODE": json.dumps(addresses), "TZ": zone}
+        environment = os.environ | {"MERIDIAN_NODE": json.dumps(addresses), "TZ": NOON_ZONE.key}
         subprocess.run([ROOT / "scripts/mobile", "test"], env=environment, check=True)
     finally:
         node.kill()

@@ -2,8 +2,10 @@
 
 from collections.abc import Iterator
 from typing import Any
+from urllib.parse import quote
 
 import pytest
+from noon import NOON_ZONE
 from plain_node import until
 from tenant_data import Fleet, add_fleets
 from tenant_fleet import Api, add_user, position, provider_of_node, sign_in
@@ -19,7 +21,7 @@ MANY = [f"bus-{number}" for number in range(21)]
 
 
 def report(api: Api, kind: str, query: str = "") -> Any:
-    return api.get(f"reports/{kind}?from=2020-01-01&{query}")
+    return api.get(f"reports/{kind}?from=2020-01-01&time_zone={quote(NOON_ZONE.key)}&{query}")
 
 
 def vehicles(api: Api, kind: str, query: str = "") -> set[str]:

@@ -7,10 +7,10 @@ import json
 import pathlib
 import time
 import urllib.parse
-import zoneinfo
 from collections.abc import Callable
 
 import pytest
+from noon import NOON_ZONE
 from playwright.sync_api import Page, expect
 from receivers import call, change, cluster, kill_leader, mail_server, problems, text_of, until
 from test_dashboard import first_entries, send, wait_for_history
@@ -31,12 +31,6 @@ REPORTS = {"trips": "Trips", "stops": "Stops", "distance": "Distances", "visits"
            "speeding": "Speeding", "groups": "By group", "drivers": "By driver"}
 
 
-def noon() -> datetime.datetime:
-    """The present in a zone in which it is about noon, so that no day ends during a test."""
-    hours = datetime.datetime.now(datetime.UTC).hour - 12
-    return datetime.datetime.now(zoneinfo.ZoneInfo(f"Etc/GMT{hours:+}"))
-
-
 def cells(file: bytes) -> list[str | float]:
     """The fields of a CSV file, with its rows in the order of the vehicles."""
     def read(field: str) -> str | float:
@@ -52,7 +46,7 @@ def cells(file: bytes) -> list[str | float]:
 
 def test_each_report_by_mail_equals_the_file_of_the_page(
         tmp_path: pathlib.Path, open_page: Callable[..., Page]) -> None:
-    now = noon()
+    now = datetime.datetime.now(NOON_ZONE)
     midnight = now.replace(hour=0, minute=0, second=0, microsecond=0)
     yesterday = midnight.date() - datetime.timedelta(days=1)
     # The last days of the recorded week end yesterday.
@@ -120,7 +114,7 @@ def test_a_report_is_sent_once_although_the_leader_dies(tmp_path: pathlib.Path) 
         smtp.refused.add("second@example.com")
 
         def is_saved_in_time() -> bool:
-            at = noon() + datetime.timedelta(seconds=4)
+            at = datetime.datetime.now(NOON_ZONE) + datetime.timedelta(seconds=4)
             change(nodes[1], "PUT", "report-schedules/daily", {
                 "name": "Flota", "language": "es", "at": f"{at:%H:%M:%S}",
                 "time_zone": str(at.tzinfo),
