@@ -1,5 +1,6 @@
 """Starts the real binary on free loopback ports, with certificates that are made for each run."""
 
+import asyncio
 import json
 import os
 import shutil
@@ -7,6 +8,7 @@ import socket
 import subprocess
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
@@ -50,6 +52,12 @@ WITHOUT_COASTS = """{
 }"""
 
 
+def run_async(coroutine):
+    """Like `asyncio.run`, but in another thread: Playwright keeps its event loop in this one."""
+    with ThreadPoolExecutor() as pool:
+        return pool.submit(asyncio.run, coroutine).result()
+
+
 def free_ports():
     """Yields ports that no other test process uses at the same time: each process binds abstract
     socket names as locks for blocks of 50 ports. The ports are below the ephemeral range."""
@@ -86,14 +94,11 @@ def openssl(*arguments, folder):
 
 def make_certificates(folder, names="DNS:localhost,IP:127.0.0.1"):
     """Makes an authority, and a certificate for `names`: ca.pem, server.pem and server.key."""
-    openssl("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", "ca.key", folder=folder)
-    openssl("req", "-x509", "-new", "-key", "ca.key", "-days", "2", "-subj", "/CN=Test CA",
+    new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    openssl("req", "-x509", *new_key, "-keyout", "ca.key", "-days", "2", "-subj", "/CN=Test CA",
             "-out", "ca.pem", folder=folder)
-    openssl("ecparam", "-name", "prime256v1", "-genkey", "-noout", "-out", "sec1.key",
-            folder=folder)
-    openssl("pkcs8", "-topk8", "-nocrypt", "-in", "sec1.key", "-out", "server.key", folder=folder)
-    openssl("req", "-new", "-key", "server.key", "-subj", "/CN=localhost", "-out", "server.csr",
-            folder=folder)
+    openssl("req", "-new", *new_key, "-keyout", "server.key", "-subj", "/CN=localhost",
+            "-out", "server.csr", folder=folder)
     extensions = f"subjectAltName={names}\nbasicConstraints=CA:FALSE\n"
     (folder / "san").write_text(extensions)
     openssl("x509", "-req", "-in", "server.csr", "-CA", "ca.pem", "-CAkey", "ca.key",
@@ -207,7 +212,7 @@ def unique(request):
     return "".join(c if c.isalnum() else "-" for c in request.node.name)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def browser():
     with sync_playwright() as playwright:
         program = shutil.which("chromium-headless-shell")

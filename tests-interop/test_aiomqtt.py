@@ -5,6 +5,7 @@ import socket
 
 import aiomqtt
 import pytest
+from conftest import run_async
 
 VERSIONS = {"3.1.1": aiomqtt.ProtocolVersion.V311, "5.0": aiomqtt.ProtocolVersion.V5}
 WAIT = 10
@@ -41,7 +42,7 @@ def test_messages_of_every_qos_come_once_and_in_order(broker, version):
             assert by_qos == [wanted[:30], wanted[30:60], wanted[60:]]
             await one.unsubscribe(f"aio/{version}/#")
 
-    asyncio.run(run())
+    run_async(run())
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -61,4 +62,4 @@ def test_a_will_comes_to_who_listens_and_stays_for_who_does_later(broker, versio
             assert await take(late, 1) == [(topic, "gone", 1, True)]
             await late.publish(topic, b"", qos=1, retain=True)
 
-    asyncio.run(run())
+    run_async(run())

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import aiocoap
 import pytest
-from conftest import Broker, free_port, make_certificates, openssl
+from conftest import Broker, free_port, make_certificates, openssl, run_async
 
 KEY = "a key of 16 byte"
 WAIT = 60
@@ -146,7 +146,7 @@ def test_aiocoap_sends_positions_alone_and_in_blocks(coap):
             _, answer = await ask(aiocoap.POST, url, b"{}", content_format=50)
             assert answer.code == aiocoap.UNPROCESSABLE_ENTITY
 
-    asyncio.run(run())
+    run_async(run())
 
 
 def test_aiocoap_observes_commands_and_gets_those_from_its_absence(coap):
@@ -177,4 +177,4 @@ def test_aiocoap_observes_commands_and_gets_those_from_its_absence(coap):
             _request, notifications = await observe(ask)
             assert await text_of_next(notifications) == "lock"
 
-    asyncio.run(run())
+    run_async(run())
