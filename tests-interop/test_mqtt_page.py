@@ -180,10 +180,13 @@ def test_a_tenant_checks_only_its_users_and_learns_no_rule_of_others(cluster: Cl
 
 
 def test_the_traffic_is_the_sum_of_all_nodes(cluster: Cluster) -> None:
-    until(lambda: any(period["connections"] == 3
-                      for period in cluster.light.get("cluster/activity")["traffic"]))
+    def periods() -> list[Any]:
+        return cluster.light.get("cluster/activity")["traffic"]
+
+    until(lambda: any(period["connections"] == 3 for period in periods()))
+    # A period can end between the connects and the first message.
+    until(lambda: any(period["received_per_s"] > 0 for period in periods()))
     activity = cluster.light.get("cluster/activity")
-    assert any(period["received_per_s"] > 0 for period in activity["traffic"])
     assert [node["id"] for node in activity["nodes"]] == [1, 2] and activity["missing"] == []
     assert all(1e6 < node["memory_bytes"] < node["memory_max_bytes"] for node in activity["nodes"])
 
