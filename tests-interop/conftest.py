@@ -1,55 +1,20 @@
 """Starts the real binary on free loopback ports, with certificates that are made for each run."""
 
 import asyncio
+import functools
 import json
 import os
-import shutil
 import socket
 import subprocess
+import tempfile
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import expect, sync_playwright
-
-# A busy machine draws the map slowly, because the tests have no graphics card.
-WAIT_TIMEOUT_MS = 120_000
-UNUSED_FEATURES = [
-    # Parts of the browser's own window, each of which would start a process for each test.
-    "SpareRendererForSitePerProcess", "InitialWebUI", "PreloadTopChromeWebUI",
-    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "WebUIReloadButton",
-    # This list replaces that of Playwright. These features would ask other hosts,
-    "AimEnabled", "LensOverlay", "MediaRouter", "NetworkTimeServiceQuerying", "OptimizationHints",
-    "PreconnectToSearch", "Translate",
-    # and these would change how a test opens and closes its pages.
-    "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades",
-    "PaintHolding",
-]
-BROWSER_OPTIONS = [
-    # The map needs an emulated graphics card. The rest of the page is drawn faster without it.
-    "--use-angle=swiftshader", "--enable-unsafe-swiftshader", "--in-process-gpu",
-    "--disable-gpu-compositing", "--disable-gpu-rasterization",
-    "--disable-quic", "--disable-background-networking", "--disable-component-update",
-    "--disable-sync", f"--disable-features={','.join(UNUSED_FEATURES)}",
-]
-KEEPS_PICTURES = "MERIDIAN_PICTURES" in os.environ
-# The processor draws the map. So a page has few frames, and few pixels unless pictures are kept.
-PAGE_OPTIONS = {
-    "locale": "en-IE", "reduced_motion": "reduce",
-    "device_scale_factor": 1 if KEEPS_PICTURES else 0.5,
-}
-# Answers the requests for the coasts of the world with an atlas that has none. Cutting the real one
-# into tiles takes longer than most tests.
-WITHOUT_COASTS = """{
-    const nothing = { type: 'GeometryCollection', geometries: [] };
-    const atlas = { type: 'Topology', arcs: [], objects: { countries: nothing, land: nothing } };
-    const fetchFromNode = fetch;
-    const isAtlas = (resource) => /\\/countries-\\d+m\\.json$/.test(resource);
-    window.fetch = async (resource, options) =>
-        isAtlas(resource) ? Response.json(atlas) : fetchFromNode(resource, options);
-}"""
+from browser_pages import browser, open_page  # noqa: F401
 
 
 def run_async(coroutine):
@@ -60,10 +25,11 @@ def run_async(coroutine):
 
 def free_ports():
     """Yields ports that no other test process uses at the same time: each process binds abstract
-    socket names as locks for blocks of 50 ports. The ports are below the ephemeral range."""
+    socket names as locks for blocks of 50 ports. The ports are below the ephemeral range, and
+    above those of the Rust tests, which run at the same time."""
     # Kept until the process ends, because servers restart on their ports.
     claims = []
-    for first in range(22000, 27000, 50):
+    for first in range(27000, 32000, 50):
         claim = socket.socket(socket.AF_UNIX)
         try:
             claim.bind(f"\0meridian-test-ports-{first}")
@@ -103,6 +69,14 @@ def make_certificates(folder, names="DNS:localhost,IP:127.0.0.1"):
     (folder / "san").write_text(extensions)
     openssl("x509", "-req", "-in", "server.csr", "-CA", "ca.pem", "-CAkey", "ca.key",
             "-CAcreateserial", "-days", "2", "-extfile", "san", "-out", "server.pem", folder=folder)
+
+
+@functools.cache
+def shared_certificates():
+    """The files of `make_certificates` by their names, made once for all brokers of a process."""
+    with tempfile.TemporaryDirectory() as folder:
+        make_certificates(Path(folder))
+        return {file.name: file.read_bytes() for file in Path(folder).iterdir()}
 
 
 @dataclass
@@ -163,7 +137,9 @@ class Broker:
 
 def configure(folder):
     """Writes the files of a broker into `folder`."""
-    make_certificates(folder)
+    for name, content in shared_certificates().items():
+        (folder / name).touch(mode=0o600)
+        (folder / name).write_bytes(content)
     broker = Broker(folder, *(free_port() for _ in range(5)))
     (folder / "meridian.toml").write_text(f"""
 [node]
@@ -210,40 +186,3 @@ def own_broker(tmp_path):
 def unique(request):
     """Returns a name that no other test uses."""
     return "".join(c if c.isalnum() else "-" for c in request.node.name)
-
-
-@pytest.fixture(scope="session")
-def browser():
-    with sync_playwright() as playwright:
-        program = shutil.which("chromium-headless-shell")
-        assert program, "Chromium is missing: run scripts/setup --tests"
-        browser = playwright.chromium.launch(executable_path=program, args=BROWSER_OPTIONS)
-        yield browser
-        browser.close()
-
-
-@pytest.fixture
-def open_page(browser):
-    """Returns a function that opens pages. An error in one of them fails the test. Only a page
-    with `is_whole` has the service worker, which copies all files and hides requests from a test.
-    Only such a page, or one for a picture, has the coasts of the map."""
-    errors, contexts = [], []
-
-    def open_page(url, is_whole=False, **options):
-        context = browser.new_context(**PAGE_OPTIONS | options)
-        contexts.append(context)
-        if not is_whole:
-            context.add_init_script("delete Navigator.prototype.serviceWorker")
-        if not is_whole and not KEEPS_PICTURES:
-            context.add_init_script(WITHOUT_COASTS)
-        page = context.new_page()
-        page.set_default_timeout(WAIT_TIMEOUT_MS)
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        page.goto(url)
-        return page
-
-    expect.set_options(timeout=WAIT_TIMEOUT_MS)
-    yield open_page
-    for context in contexts:
-        context.close()
-    assert errors == []

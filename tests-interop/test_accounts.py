@@ -372,7 +372,8 @@ def test_an_admin_sets_up_access_in_the_dashboard(tmp_path: Path,
                                                   open_page: Callable[..., Page]) -> None:
     pictures = Path(os.environ.get("MERIDIAN_PICTURES", tmp_path))
     with running(tmp_path) as node:
-        page = open_page(f"{node.url}/#/access", viewport={"width": 1280, "height": 640})
+        page = open_page(f"{node.url}/#/access", viewport={"width": 1280, "height": 640},
+                         map_kind="none")
         form = page.get_by_role("dialog")
         page.get_by_role("button", name="New user").press("Enter")
         form.get_by_label("Name").fill("ann")

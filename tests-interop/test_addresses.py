@@ -145,7 +145,7 @@ def test_the_page_has_addresses_where_no_fence_names_the_place(tmp_path, geocode
         node.report("van", *((60 * minutes, lat, 24) for minutes, lat in way))
         trips = "/api/v1/devices/van/trips"
         until(lambda: any(trip["end"] for trip in node.call("GET", trips)[1].get("data", [])))
-        page = open_page(f"{node.url}/#/fleet/van")
+        page = open_page(f"{node.url}/#/fleet/van", map_kind="none")
         expect(page.get_by_text("Near Satamatie, Kalkku")).to_be_visible()
         expect(page.get_by_role("link", name="© OpenStreetMap")).to_be_visible()
         page.get_by_text("Trips of the last day").click()

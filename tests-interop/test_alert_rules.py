@@ -289,7 +289,7 @@ def test_the_page_makes_a_rule_and_a_place(
         tmp_path: pathlib.Path) -> None:
     change(node, "PUT", "fences/town", circle("Town", 40))
     change(node, "PUT", "fences/gate", circle("Gate", 41))
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fences/town")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences/town", map_kind="none")
     page.get_by_label("Only a place").check()
     page.screenshot(path=tmp_path / "place.png")
     page.get_by_role("button", name="Save").click()

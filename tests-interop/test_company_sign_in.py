@@ -265,7 +265,8 @@ def test_the_button_of_the_dashboard_leads_to_the_provider_and_back(tmp_path, pr
     provider.register(DASHBOARD, address)
     with started([add(node, provider.configuration(address))]):
         # The provider does not know the dashboard under this name.
-        page = open_page(f"http://localhost:{node.http}/#/reports", is_whole=True)
+        page = open_page(f"http://localhost:{node.http}/#/reports", map_kind="none",
+                         has_service_worker=True)
         requested = []
         page.on("request", lambda request: requested.append(request.url))
 

@@ -250,7 +250,7 @@ def test_a_dispatcher_makes_a_link_and_a_customer_follows_it_on_a_phone(node, op
     expect(page.get_by_text("The link is copied.")).to_be_visible()
     expect(page.get_by_text("or the arrival in Harbour. Created by hel.")).to_be_visible()
 
-    phone = open_page("about:blank", is_whole=True, **PHONE)
+    phone = open_page("about:blank", map_kind="towns", has_service_worker=True, **PHONE)
     asked = []
     phone.on("request", lambda request: asked.append(request.url))
     phone.goto(page.evaluate("navigator.clipboard.readText()"))

@@ -111,7 +111,7 @@ def test_a_mistake_is_shown_where_it_is(node, open_page):
 
 
 def test_a_file_in_metres_is_refused_in_words(node, open_page):
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fences?file")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences?file", map_kind="none")
     # Web Mercator, as a map program exports it without another choice.
     ring = [[2776000, 8437000], [2777000, 8437000], [2777000, 8438000], [2776000, 8437000]]
     area = {"type": "Feature", "id": "quay", "properties": {},
@@ -128,7 +128,7 @@ def test_the_page_says_why_a_vehicle_does_not_report(node, open_page):
     # One tracker sends no longitude any more, and the other one never had a valid message.
     send(node, "Van 4", '{"lat": 60.18}')
     send(node, "Van 5", "60.18 N")
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", map_kind="none")
     page.get_by_role("option", name="Van 4").click()
     page.get_by_text("Why is a position missing?").click()
     expect(page.get_by_role("listitem").filter(has_text="Refused:")).to_have_count(1)
@@ -145,7 +145,7 @@ def test_the_page_says_why_a_vehicle_does_not_report(node, open_page):
 
 
 def test_earlier_alerts_come_after_a_failed_attempt(node, open_page):
-    page = open_page("about:blank")
+    page = open_page("about:blank", map_kind="none")
     page.goto(f"http://127.0.0.1:{node.http}/#/alerts")
     attempts = []
 
@@ -175,7 +175,7 @@ def test_two_users_do_not_replace_the_changes_of_each_other(node, open_page):
                        "geometry": {"type": "Point", "coordinates": [25.5, 60.5]}})
 
     put("Harbour")
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fences/shared")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences/shared", map_kind="none")
     page.get_by_label("Name").fill("Harbour 1")
     put("Harbour 2")
     page.get_by_role("button", name="Save").click()
@@ -241,7 +241,7 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     report("truck-12", yesterday, -5, 61.02)
     report("truck-12", yesterday, 5, 61.06)
     report("truck-12", now, 0, 61.50)
-    page = open_page("about:blank", timezone_id="Asia/Tokyo")
+    page = open_page("about:blank", timezone_id="Asia/Tokyo", map_kind="towns")
     page.goto(f"http://127.0.0.1:{node.http}/#/fleet/truck-12")
     expect(page.get_by_role("img", name="Live")).to_be_visible()
     page.get_by_role("link", name="Today").click()
@@ -347,7 +347,8 @@ def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_pag
         fix = {"ts": int(time.time()), "lat": 50, "lon": 9, "alarm": "door"}
         send(node, name, json.dumps(fix))
 
-    page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?vehicle=bell&types=alarm")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?vehicle=bell&types=alarm",
+                     map_kind="none")
     rows = page.get_by_role("listbox").get_by_role("option")
     ring("bell-1")
     ring("other-1")
@@ -502,7 +503,7 @@ api_token = "{TOKEN}"
         address = f"http://127.0.0.1:{broker.http}/"
         with pytest.raises(urllib.error.HTTPError, match="401"):
             urllib.request.urlopen(f"{address}api/v1/nodes", timeout=30)
-        page = open_page(address, is_whole=True)
+        page = open_page(address, map_kind="none", has_service_worker=True)
         page.get_by_role("button", name="Use a token").click()
         page.get_by_label("Token").fill(TOKEN)
         page.get_by_role("button", name="Sign in").click()
@@ -543,7 +544,7 @@ users_file = "users.toml"
     broker.start()
     try:
         address = f"http://127.0.0.1:{broker.http}/"
-        page = open_page(address)
+        page = open_page(address, map_kind="none")
         expect(page.get_by_role("dialog")).to_be_visible()
         # The second key closes any dialog in Chromium, so the page has to open it again.
         for _ in range(3):

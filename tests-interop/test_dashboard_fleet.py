@@ -45,7 +45,7 @@ def test_an_old_sos_is_first_and_on_top_until_it_is_acknowledged(node, open_page
 
 
 def test_a_phone_pulls_the_panel_up_and_names_a_place(node, open_page):
-    page = open_page(node.url, viewport={"width": 390, "height": 760})
+    page = open_page(node.url, viewport={"width": 390, "height": 760}, map_kind="towns")
     grip = page.get_by_role("button", name="Enlarge the panel")
     grip.hover()
     page.mouse.down()

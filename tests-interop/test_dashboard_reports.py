@@ -157,7 +157,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 def open_report(node: Broker, open_page: OpenPage, days: list[datetime.date]) -> Page:
     """Opens the page in another time zone than that of the report."""
     address = f"http://127.0.0.1:{node.http}/#/reports?from={days[0]}&to={days[-1]}"
-    page = open_page(address, timezone_id="Asia/Tokyo")
+    page = open_page(address, timezone_id="Asia/Tokyo", map_kind="none")
     page.get_by_role("button", name="Settings").click()
     page.get_by_role("dialog").get_by_label("Time zone").select_option(ZONE.key)
     page.get_by_label("Units").select_option("metric")
@@ -304,7 +304,7 @@ def test_files_and_paper_have_all_rows(node: Broker, open_page: OpenPage) -> Non
 def test_a_row_leads_to_its_trip(node: Broker, open_page: OpenPage) -> None:
     query = f"from={WEEK[0]}&to={WEEK[0]}&vehicle=van-1"
     page = open_page(f"http://127.0.0.1:{node.http}/#/reports?{query}", timezone_id=ZONE.key,
-                     viewport={"width": 1280, "height": 760})
+                     map_kind="none", viewport={"width": 1280, "height": 760})
     row = page.locator("tbody tr").nth(2)
     origin, destination = (row.locator("td").nth(at).inner_text() for at in (1, 3))
     row.get_by_role("link").click()

@@ -34,7 +34,7 @@ def test_a_vehicle_is_described_and_commanded(own_broker: Broker, open_page: Ope
         drive(node, device, 60)
     tracker = Peer(node, "t-17", "5.0")
     tracker.subscribe("cmd/hel/t-17/#", 1)
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet/t-17")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet/t-17", map_kind="none")
     page.get_by_role("button", name="Edit the vehicle").click()
     form = page.get_by_role("dialog")
     for label, value in ("Name", "Van 7"), ("Number plate", "ABC-123"), ("Group", "North"):
@@ -84,7 +84,7 @@ def test_a_vehicle_is_described_and_commanded(own_broker: Broker, open_page: Ope
 def test_the_preview_asks_about_each_doubt(own_broker: Broker, open_page: OpenPage) -> None:
     node = own_broker
     drive(node, "0451", 60)
-    page = open_page("about:blank", locale="es-ES")
+    page = open_page("about:blank", locale="es-ES", map_kind="none")
     page.add_init_script("HTMLCanvasElement.prototype.getContext = () => null")
     page.goto(f"http://127.0.0.1:{node.http}/#/fleet?file")
     import_file(page, "ID;Lokalizator;Grupo\n1;451;Łódź\n2;452;ŁÓDŹ\n;Total;\n", "cp1250")
@@ -155,7 +155,7 @@ def test_a_job_is_sent_to_a_fence_and_cancelled(own_broker: Broker, open_page: O
         drive(node, device, lat)
     tracker = Peer(node, "t-17", "5.0")
     tracker.subscribe("cmd/hel/t-17/#", 1)
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", map_kind="none")
     page.get_by_role("link", name="Jobs").click()
     page.get_by_role("combobox", name="Fence").select_option("yard")
     page.get_by_label("Command", exact=True).fill("lock")

@@ -98,7 +98,7 @@ def test_a_node_of_ones_own_has_no_card_and_says_how_to_get_streets(broker, open
 
 
 def test_each_of_the_five_things_to_try_takes_at_most_five_clicks(demo, open_page):
-    page = open_page(demo.url, is_whole=True, viewport=DESK)
+    page = open_page(demo.url, map_kind="whole", has_service_worker=True, viewport=DESK)
     page.evaluate(COUNT_CLICKS)
     card = page.get_by_role("complementary", name="Five things to try")
     expect(page.get_by_role("link", name="© OpenStreetMap contributors")).to_be_visible()
@@ -172,7 +172,7 @@ def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):  # 
 
 def test_the_page_goes_on_at_another_node_when_its_own_one_dies(demo, open_page):
     http, folder = demo.http, demo.folder
-    page = open_page(f"{demo.url}#/fleet?view=kept", is_whole=True)
+    page = open_page(f"{demo.url}#/fleet?view=kept", has_service_worker=True)
     expect(page.get_by_text("4 vehicles")).to_be_visible()
     os.kill(int((folder / "node-1/pid").read_text()), signal.SIGKILL)
     page.wait_for_url(re.compile(f"http://127.0.0.1:({http + 1}|{http + 2})/#/fleet.view=kept"))

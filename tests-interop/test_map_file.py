@@ -76,7 +76,7 @@ def test_the_node_serves_ranges_of_the_file_and_follows_a_new_one(tmp_path):
 def test_the_page_draws_names_from_the_file_and_asks_no_other_server(tmp_path, open_page):
     owner = '<a href="https://example.com/licence">&copy; Surveyors</a><img src="/x">'
     with running(tmp_path, MAP) as node:
-        page = open_page("about:blank")
+        page = open_page("about:blank", map_kind="whole")
         page.add_init_script(RECORD_LETTERS)
         asked = []
         page.on("request", lambda request: asked.append(request.url))

@@ -193,7 +193,7 @@ def test_the_traffic_is_the_sum_of_all_nodes(cluster: Cluster) -> None:
 
 def open_as(open_page: OpenPage, cluster: Cluster, user: str) -> Page:
     # The policy of the page forbids foreign scripts, such as axe.
-    page = open_page(f"{cluster.light.node.url}/#/mqtt", bypass_csp=True,
+    page = open_page(f"{cluster.light.node.url}/#/mqtt", map_kind="none", bypass_csp=True,
                      viewport={"width": 1280, "height": 800})
     form = page.get_by_role("dialog")
     form.get_by_label("User").fill(user)

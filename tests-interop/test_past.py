@@ -229,7 +229,8 @@ def test_the_file_in_a_spanish_mail_has_semicolons_and_decimal_commas(office: Of
 def test_the_form_corrects_the_past(office: Office, open_page: Callable[..., Page]) -> None:
     office.send("form", way(8, 5))
     office.describe("form", VAN)
-    page = open_page(f"http://127.0.0.1:{office.node.http}/#/fleet/form", timezone_id=ZONE.key)
+    page = open_page(f"http://127.0.0.1:{office.node.http}/#/fleet/form", timezone_id=ZONE.key,
+                     map_kind="none")
     form, edit = page.get_by_role("dialog"), page.get_by_role("button", name="Edit the vehicle")
     expect(page.get_by_text("Early shift").first).to_be_visible()
 

@@ -66,7 +66,7 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
             first_entries(node.http, f"alerts?device={device}&type=deviceStopped&since={since_ms}")
 
         address = f"http://127.0.0.1:{node.http}/#/reports?from={yesterday}&to={yesterday}"
-        page = open_page(address, timezone_id=str(now.tzinfo))
+        page = open_page(address, timezone_id=str(now.tzinfo), map_kind="none")
         statuses = set()
         page.on("response", lambda one: "/v1/reports/" in one.url and statuses.add(one.status))
         page.get_by_role("button", name="Reports by mail").click()

@@ -101,7 +101,7 @@ def test_an_old_sos_is_first_and_in_a_banner_until_it_is_acknowledged(own_broker
     alarms(node, "van", ["sos"], 50 * HOUR_S)
     alarms(node, "bus", ["door"])
     until(lambda: critical(node, "van"))
-    page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?open=1")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?open=1", map_kind="none")
     rows, banner = page.locator(".alert-list .row"), page.locator(".banner.critical")
     expect(rows).to_contain_text(["van raised an alarm: sos", "bus raised an alarm: door"])
     page.get_by_role("button", name="Acknowledge all").click()

@@ -69,7 +69,7 @@ def test_the_bill_counts_each_message_once_over_restarts(provider: Api) -> None:
 def signed_in(open_page: Callable[..., Page], url: str, user: str, refused: list[str],
               password: str = PASSWORD) -> Page:
     """Opens a page without a map, which is slow to draw. Adds forbidden calls to `refused`."""
-    page = open_page("about:blank")
+    page = open_page("about:blank", map_kind="none")
     page.add_init_script("HTMLCanvasElement.prototype.getContext = () => null")
     page.on("response", lambda answer: answer.status == 403 and refused.append(answer.url))
     page.goto(url)
