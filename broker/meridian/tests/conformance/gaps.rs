@@ -16,7 +16,8 @@ mod light_node;
 #[path = "gaps/own_node.rs"]
 mod own_node;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::conformance::player::unique;
@@ -65,16 +66,14 @@ impl Places {
 #[derive(Default)]
 struct KillBarrier {
     arrived: AtomicUsize,
-    is_released: AtomicBool,
+    release: OnceLock<()>,
 }
 
 impl KillBarrier {
     /// Returns near the kill: at a random moment before or after it.
     fn wait_for_kill(&self, random: u64) {
         self.arrived.fetch_add(1, Ordering::SeqCst);
-        while !self.is_released.load(Ordering::SeqCst) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        self.release.wait();
         std::thread::sleep(RACE.mul_f64((random % 2000) as f64 / 1000.0));
     }
 
@@ -89,7 +88,7 @@ impl KillBarrier {
             );
             std::thread::sleep(Duration::from_millis(1));
         }
-        self.is_released.store(true, Ordering::SeqCst);
+        self.release.get_or_init(|| ());
         std::thread::sleep(RACE);
         kill();
     }
