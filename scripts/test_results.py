@@ -8,6 +8,7 @@ import xml.etree.ElementTree as ElementTree
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Lock
 
 # Number of output lines that are shown of a failed check.
 TAIL_LINES = 60
@@ -79,6 +80,8 @@ class Results:
     # Names, each with its reason.
     skipped: list[str] = field(default_factory=list)
     test_seconds: dict[str, float] = field(default_factory=dict)
+    # Two test runners may end at the same time.
+    counting: Lock = field(default_factory=Lock)
 
     def count_check(self, name: str, ran: Ran) -> None:
         """Counts a command as one test, and shows its output if it has failed."""
@@ -103,7 +106,8 @@ class Results:
             errors="replace",
         ) as runner:
             show_progress(runner.stdout or [])
-        failed = self.read_report(report) if report.exists() else 0
+        with self.counting:
+            failed = self.read_report(report) if report.exists() else 0
         if runner.returncode != 0 and failed == 0:
             self.failures.append(f"{name}: {command[0]} ended with {runner.returncode}")
             print(f"FAILED: {self.failures[-1]}", flush=True)

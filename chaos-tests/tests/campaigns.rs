@@ -1,6 +1,6 @@
-//! Each campaign for a few rounds, with real nodes. Acknowledged messages are judged; times are
-//! not, because other tests run at the same time. `make chaos` runs them longer and judges times
-//! too.
+//! Most campaigns for a few rounds, with real nodes. Acknowledged messages are judged; times are
+//! not, because other tests run at the same time. `make chaos` runs all campaigns, runs them
+//! longer, and judges times too.
 #![allow(
     clippy::print_stdout,
     reason = "the report of a campaign that fails is shown"
@@ -78,7 +78,6 @@ macro_rules! campaigns {
 campaigns! { campaign:
     kill_leader "kill-leader --rounds 1"
     kill_all "kill-all --rounds 2"
-    kill_follower "kill-follower --rounds 1"
     pause_leader "pause-leader --rounds 2"
     power_cut "power-cut --rounds 2"
     power_cut_control "power-cut-control --rounds 1"
@@ -87,30 +86,14 @@ campaigns! { campaign:
     clocks "clocks --rounds 1"
     damage "damage --rounds 2"
     members "members --rounds 3"
-    positions "positions --rounds 2"
+    positions "positions --rounds 1"
     region "region --rounds 1"
-    takeover "takeover --rounds 1"
     restore "restore --rounds 1"
     rolling "rolling --rounds 1"
     sessions "sessions --rounds 2 --clients 500"
-    light_nodes "light-nodes --rounds 2"
-}
-
-/// The mistakes take turns, so that several commits make all of them.
-#[test]
-fn careless() {
-    // `scripts/test` sets these seeds, FIRST..LAST, for each commit.
-    let seeds = std::env::var("MERIDIAN_SEEDS").unwrap_or_default();
-    let seed: u64 = match seeds.split_once("..") {
-        Some((first, _)) => first.parse().expect("a number"),
-        None => 1,
-    };
-    campaign(&format!("careless --rounds 2 --seed {seed}"));
 }
 
 campaigns! { campaign_in_namespaces:
     partition "partition --rounds 1"
-    one_way "one-way --rounds 2"
-    members_partition "members-partition --rounds 1"
     full_disk "full-disk --rounds 2"
 }

@@ -13,7 +13,7 @@ use meridian_simulation::sim::{CLIENTS, MS, Nanos, SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
 use crate::support::device::{Tracker, connect};
-use crate::support::{environment_with, range};
+use crate::support::{environment_with, seeds};
 
 const DEVICES: u64 = 8;
 const POSITIONS: u64 = 100;
@@ -167,13 +167,8 @@ fn faults(seed: u64) -> Vec<String> {
 
 #[test]
 fn replays_and_groups_get_each_position_in_order_while_nodes_crash() {
-    let count = if std::env::var_os("MERIDIAN_LONG").is_some() {
-        200
-    } else {
-        2
-    };
     // In seed 23, a member leaves between the choice of its events and their handover.
-    let seeds = range("MERIDIAN_CONSUMER_SEEDS").unwrap_or(22..22 + count);
+    let seeds = seeds("MERIDIAN_CONSUMER_SEEDS", 22..24, 22..222);
     let faults = on_all_cores(seeds, faults).concat();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }

@@ -5,16 +5,12 @@ use meridian_simulation::defect::{ALL, Defect, LIGHT};
 use meridian_simulation::layout::Scenario;
 use meridian_simulation::search::{find, on_all_cores};
 
-use crate::support::range;
+use crate::support::{is_long, range};
 
 /// Number of commits that together plant all defects.
 const TURNS: u64 = 3;
 
-/// With `MERIDIAN_LONG`, each test plants all its defects, and three seeds must find each.
-fn is_long() -> bool {
-    std::env::var_os("MERIDIAN_LONG").is_some()
-}
-
+/// With `MERIDIAN_LONG`, three seeds must find each defect.
 #[allow(clippy::print_stdout, reason = "it shows how each defect is found")]
 fn find_all(scenario: Scenario, defects: impl Iterator<Item = Defect> + Send) {
     let times = if is_long() { 3 } else { 1 };
@@ -26,8 +22,8 @@ fn find_all(scenario: Scenario, defects: impl Iterator<Item = Defect> + Send) {
     assert!(errors.is_empty(), "{}", errors.join("\n\n"));
 }
 
-/// The defects take turns: `scripts/test` sets other seeds for each commit. Without these seeds a
-/// test plants all its defects.
+/// The defects take turns: `scripts/test` sets other seeds for each commit. Without these seeds,
+/// and with `MERIDIAN_LONG`, all defects are planted.
 fn in_turn(defects: impl IntoIterator<Item = Defect>) -> impl Iterator<Item = Defect> {
     let seeds = range("MERIDIAN_SEEDS").filter(|_| !is_long());
     let turn = seeds.map(|seeds| seeds.start % TURNS);
@@ -44,5 +40,5 @@ fn every_defect_is_found() {
 
 #[test]
 fn every_defect_of_light_nodes_is_found() {
-    find_all(Scenario::Light, in_turn(LIGHT));
+    find_all(Scenario::Light, LIGHT.into_iter());
 }

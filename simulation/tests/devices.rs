@@ -15,7 +15,7 @@ use meridian_simulation::search::on_all_cores;
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 use prost::Message as _;
 
-use crate::support::{WAIT_MAX, environment};
+use crate::support::{WAIT_MAX, environment, is_long};
 
 const EU: &str = "gps/eu/truck/position";
 const US: &str = "gps/us/truck/position";
@@ -103,7 +103,7 @@ fn fixes_keep_their_order_while_other_nodes_move_their_device() {
         let is_right = late.is_empty() && count == COUNT;
         (!is_right).then(|| format!("seed {seed}: {count} fixes, and {late:?} were overtaken"))
     };
-    let seeds = 0..std::env::var_os("MERIDIAN_LONG").map_or(10, |_| 100);
+    let seeds = 0..if is_long() { 100 } else { 10 };
     let faults: Vec<String> = on_all_cores(seeds, fault).into_iter().flatten().collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }

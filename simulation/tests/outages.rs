@@ -18,7 +18,7 @@ use meridian_simulation::search::on_all_cores;
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 
 use crate::support::failovers::{call, wait};
-use crate::support::{WAIT_MAX, range};
+use crate::support::{WAIT_MAX, seeds};
 
 /// Nodes 1 and 3 are a majority of this region, of the meta group and of the default shards.
 const HEALTHY: &str = "ams";
@@ -206,7 +206,8 @@ fn lose_shard(seed: u64) {
 
 #[test]
 fn clients_of_other_shards_do_not_notice_a_shard_without_a_majority() {
-    on_all_cores(range("MERIDIAN_OUTAGE_SEEDS").unwrap_or(0..8), lose_shard);
+    // The short form has each outage once, and two of them with a full node.
+    on_all_cores(seeds("MERIDIAN_OUTAGE_SEEDS", 2..6, 0..8), lose_shard);
 }
 
 #[test]

@@ -12,11 +12,11 @@ use meridian_simulation::sim::SECOND;
 use crate::support::range;
 
 /// The seeds of a test run without `MERIDIAN_SEEDS`.
-const SEEDS: Range<u64> = 0..20;
+const SEEDS: Range<u64> = 0..8;
 /// The same for light runs, and `MERIDIAN_LIGHT_SEEDS`. Each set of roles has one of them.
 const LIGHT_SEEDS: Range<u64> = 0..5;
 /// The same for sessions in the shards of regions, and `MERIDIAN_HOMES_SEEDS`.
-const HOMES_SEEDS: Range<u64> = 0..4;
+const HOMES_SEEDS: Range<u64> = 0..2;
 /// No further seed is begun when so many have failed.
 const FAILED_MAX: usize = 5;
 

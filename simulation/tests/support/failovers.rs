@@ -16,7 +16,7 @@ use meridian_simulation::search::on_all_cores;
 use meridian_simulation::sim::{MS, Nanos, SECOND, Sim, SimRuntime};
 use meridian_simulation::{faults, log_lines};
 
-use super::{WAIT_MAX, environment_of, range, start_nodes};
+use super::{WAIT_MAX, environment_of, seeds, start_nodes};
 
 /// The region of all devices, and the name of its shard.
 pub const REGION: &str = "eu";
@@ -157,7 +157,7 @@ fn run(workload: Workload, seed: u64, plan: Plan) -> RunResult {
 /// Asserts that all seeds pass, that leaders changed within steps, and that a seed repeats its run.
 #[allow(clippy::print_stdout, reason = "it shows how well the faults aim")]
 pub fn assert_seeds_pass(workload: Workload) {
-    let seeds = range("MERIDIAN_DUTY_SEEDS").unwrap_or(0..6);
+    let seeds = seeds("MERIDIAN_DUTY_SEEDS", 0..2, 0..6);
     let with_repetition = seeds.clone().chain([seeds.start]);
     let mut results = on_all_cores(with_repetition, |seed| run(workload, seed, Plan::Ordinary));
     let repeated = results.pop();

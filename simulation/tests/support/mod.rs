@@ -67,6 +67,16 @@ fn environment_of(cluster: Arc<Cluster>) -> Environment {
     }
 }
 
+/// Whether the tests run in their long form, as in `make nightly`.
+pub fn is_long() -> bool {
+    std::env::var_os("MERIDIAN_LONG").is_some()
+}
+
+/// The seeds in `variable`, or else those of the short or the long form.
+pub fn seeds(variable: &str, short: Range<u64>, long: Range<u64>) -> Range<u64> {
+    range(variable).unwrap_or(if is_long() { long } else { short })
+}
+
 /// Parses an environment variable of the form `from..to`.
 pub fn range(variable: &str) -> Option<Range<u64>> {
     let value = std::env::var(variable).ok()?;
