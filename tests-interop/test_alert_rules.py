@@ -199,8 +199,9 @@ def test_a_failure_is_a_problem_without_secrets_until_the_rule_is_corrected(
     assert smtp.to("working@example.com")[0]["Subject"] == "This is a test of the rule “broken”."
     ring(node, "broken-1")
     until(lambda: "notification_failed" in problems(node))
+    until(lambda: node.metric('meridian_notifications_total{channel="service",result="failed"}'))
+    until(lambda: len(smtp.to("working@example.com")) >= 2)
     assert len(smtp.to("working@example.com")) == 2
-    assert node.metric('meridian_notifications_total{channel="service",result="failed"}') >= 1
     shown = [node.get(f"/api/v1/{path}") for path in ("alert-rules", "problems", "config")]
     assert "answered 500" in str(shown[0]) and "the rule broken" in str(shown[1])
     assert "hunter2" not in str(shown) + (node.folder / "log").read_text()

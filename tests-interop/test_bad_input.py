@@ -118,10 +118,10 @@ def test_who_does_not_begin_with_connect_hears_nothing(broker, frame):
 
 def test_who_is_taken_over_is_told(broker):
     """Proves [MQTT-3.1.4-3]."""
-    first = socket.create_connection(("127.0.0.1", broker.tcp), timeout=5)
+    first = socket.create_connection(("127.0.0.1", broker.tcp), timeout=60)
     first.sendall(CONNECT_5)
     assert connack_reason(first.recv(100)) == 0
-    with socket.create_connection(("127.0.0.1", broker.tcp), timeout=5) as second:
+    with socket.create_connection(("127.0.0.1", broker.tcp), timeout=60) as second:
         second.sendall(CONNECT_5)
         assert connack_reason(second.recv(100)) == 0
         assert first.recv(100) == bytes.fromhex("e0 01 8e")

@@ -166,6 +166,8 @@ def test_a_topic_in_both_directions_does_not_loop(own_broker, bridge, version):
     mosquitto = bridge("topic # both 1", f"bridge_protocol_version {version}")
     center = Client("center", own_broker.tcp, "t/#", "$SYS/broker/connection/#")
     center.waits_for((STATE, "1", True))
+    # mosquitto publishes its state before it subscribes.
+    mosquitto.waits_for_log("Received SUBACK")
     site = Client("site", mosquitto.port, "t/#")
     center.publish("t/down", "1")
     center.publish("t/kept", "1", retain=True)

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 import aiocoap
 import pytest
 from conftest import Broker, free_port, make_certificates, openssl, run_async
+from fleet_api import until
 
 KEY = "a key of 16 byte"
 WAIT = 60
@@ -94,16 +95,13 @@ def test_a_device_observes_its_commands(coap):
     url = f"{address}/cmd/hel/tram/do"
     with subprocess.Popen(["coap-client-openssl", "-s", "300", "-B", "300", url],
                           stdout=subprocess.PIPE, text=True) as device:
-        deadline = time.monotonic() + 60
-        while "tram" not in {known["client_id"] for known in broker.get("/api/v1/clients")["data"]}:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        until(lambda: broker.get("/api/v1/subscriptions?client=tram")["data"])
         subprocess.run(["mosquitto_pub", "-p", str(broker.tcp), "-t", "cmd/hel/tram/do", "-q", "1",
                         "-m", "ring the bell"], check=True, timeout=60)
         # There may be no line break.
         text = ""
-        while "bell" not in text:
-            text += device.stdout.read(1)
+        while "bell" not in text and (letter := device.stdout.read(1)):
+            text += letter
         device.kill()
     assert "ring the bell" in text
 

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import paho.mqtt.client as mqtt
 import pytest
 from conftest import free_port
+from light_fleet import has_voters
 from paho_loop import stop_loop
 from plain_node import configured, running, until
 from playwright.sync_api import expect
@@ -221,7 +222,7 @@ customer_url = "https://track.example.com/"
         for node in nodes:
             node.wait_until_ready()
         first, second, third = nodes
-        until(lambda: all(len(one["voters"]) == 3 for one in first.get("/api/v1/shards")["data"]))
+        until(lambda: has_voters(first, 3))
         first.report("van", (0, 60.1, 24.9))
         link = until(lambda: (made := ask(first, "van", ""))[0] == 201 and made[1])
         page, token = link["url"].split("#")

@@ -126,7 +126,7 @@ def test_a_copy_survives_a_kill_and_an_erasure_and_is_not_repeated(tmp_path):
         with paused_copy(new):
             until(lambda: has_voters(first, 3))
             assert track(new, "van") == TIMES
-            assert "has yet to copy" in json.dumps(get(first, "problems"))
+            until(lambda: "has yet to copy" in json.dumps(get(first, "problems")))
             done(new, "DELETE", "devices/erased")
         new.start()
         until(lambda: new.metric(LACKING) == 0)

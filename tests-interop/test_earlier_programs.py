@@ -6,10 +6,12 @@ import stat
 import threading
 import time
 import urllib.request
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from conftest import Broker, free_port
+from fleet_api import until
 
 WAIT = 30
 
@@ -117,6 +119,10 @@ def test_a_fence_keeps_the_properties_of_its_author(node, name, value):
 
 
 def test_another_user_can_read_the_files_of_sinks(node):
+    def mode_of(path):
+        with suppress(FileNotFoundError):
+            return stat.filemode(path.stat().st_mode)
+
     def rotated(pattern):
         deadline = time.monotonic() + WAIT
         while not (files := list(node.folder.glob(pattern))):
@@ -128,7 +134,8 @@ def test_another_user_can_read_the_files_of_sinks(node):
     files = rotated("audit/events.ndjson.0*") + rotated("lake/positions-*.parquet")
     files += [node.folder / "audit/events.ndjson", node.folder / "lake/.cursor"]
     for path in files:
-        assert stat.filemode(path.stat().st_mode) == "-rw-r--r--", path
+        # During a rotation, the next file is missing at first, and then private.
+        until(lambda path=path: mode_of(path) == "-rw-r--r--")
     for folder in ["audit", "lake"]:
         assert stat.filemode((node.folder / folder).stat().st_mode) == "drwxr-xr-x"
 

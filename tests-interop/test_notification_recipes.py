@@ -182,25 +182,31 @@ def test_pushes_to_one_service_have_one_token(api, web):
 
 
 def test_only_a_temporary_failure_is_repeated_soon(api, smtp, web):
+    # A schedule that is saved again sends again, so each attempt has its own addresses.
+    offices = []
+
     def is_saved_in_time():
+        offices.append(f"office-{len(offices)}")
+        smtp.refused.add(f"busy-{offices[-1]}@example.com")
         at = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=3)
         api.done("PUT", "report-schedules/daily", {
             "name": "Daily", "at": f"{at:%H:%M:%S}", "time_zone": "UTC",
-            "recipients": ["unknown-office@example.com", "busy@example.com"]})
+            "recipients": [f"{kind}-{offices[-1]}@example.com" for kind in ("unknown", "busy")]})
         return time.time() < at.timestamp() - 1
 
-    smtp.refused.add("busy@example.com")
     with subscribed(api, f"{web.origin}/status/429/push") as browser:
         services = [{"channel": "service", "service": f"s{status}"} for status in (400, 429, 503)]
         put_rule(api, "retry", [*services, *by_mail("unknown"), browser])
         api.report("hel", "retry-1", alarm="door")
         until(is_saved_in_time)
-        until(lambda: len(web.at("/status/503")) > 1 and smtp.asked.count("busy@example.com") > 1)
+        busy, unknown = (f"{kind}-{offices[-1]}" for kind in ("busy", "unknown"))
+        until(lambda: len(web.at("/status/503")) > 1)
+        until(lambda: smtp.asked.count(f"{busy}@example.com") > 1)
         status = api.call("GET", "nodes").text
         api.done("DELETE", "alert-rules/retry")
         api.done("DELETE", "report-schedules/daily")
     attempts = [len(web.at(f"/status/{path}")) for path in ("400", "429", "429/push")]
-    attempts += [smtp.asked.count(f"{name}@example.com") for name in ("unknown", "unknown-office")]
+    attempts += [smtp.asked.count(f"{name}@example.com") for name in ("unknown", unknown)]
     assert attempts == [1] * 5
     assert "notification_failed" in status and "report_failed" in status
 

@@ -6,6 +6,7 @@ import time
 
 import paho.mqtt.client as mqtt
 import pytest
+from fleet_api import until
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
@@ -182,6 +183,8 @@ def test_members_of_a_shared_subscription_share(broker, unique, version):
     publisher = Peer(broker, unique, version)
     for number in range(90):
         publisher.publish(f"{unique}/x", str(number), 1)
+    until(lambda: sum(member.messages.qsize() for member in members) >= 90)
+    # A message that comes twice gets time to arrive.
     time.sleep(1)
     got = [[member.messages.get().payload for _ in range(member.messages.qsize())]
            for member in members]

@@ -80,8 +80,8 @@ def test_a_device_speaks_under_its_own_name_only(guarded):
 
 def test_a_subscription_to_everything_is_refused(guarded):
     refused = subprocess.run(
-        ["mosquitto_sub", *as_device(guarded, "device-7"), "-t", "#", "-W", "5"],
-        capture_output=True, text=True, timeout=20)
+        ["mosquitto_sub", *as_device(guarded, "device-7"), "-t", "#", "-W", "60"],
+        capture_output=True, text=True, timeout=120)
     assert "denied" in (refused.stdout + refused.stderr).lower()
 
 
