@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from conftest import Broker, free_port
+from fleet_api import done
 from noon import NOON_ZONE
 from playwright.sync_api import expect
 from pmtiles_file import file_of_streets
@@ -193,6 +194,21 @@ def test_two_users_do_not_replace_the_changes_of_each_other(node, open_page):
     expect(page.get_by_role("option", name="Harbour 3")).to_be_visible()
 
 
+@pytest.mark.parametrize("width, height", [(1280, 720), (390, 760)])
+def test_save_stays_under_the_pointer_when_the_consequences_come(node, open_page, width, height):
+    done(node, "PUT", "fences/pier", {
+        "type": "Feature", "properties": {"name": "Pier", "radius_m": 100},
+        "geometry": {"type": "Point", "coordinates": [25.5, 60.5]}})
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences/pier", map_kind="none",
+                     viewport={"width": width, "height": height})
+    save = page.get_by_role("button", name="Save")
+    page.get_by_label("Name").focus()
+    before = save.bounding_box()
+    page.keyboard.type("s")
+    expect(page.get_by_text("No vehicle would enter or leave")).to_be_attached()
+    assert save.bounding_box() == before
+
+
 def test_a_draft_that_began_on_a_lost_node_is_saved_on_the_next_one(node, open_page):
     draft = {"stored": None, "id": "", "properties": {"name": "Quay", "radius_m": 100},
              "geometry": {"type": "Point", "coordinates": [25.6, 60.6]}}
@@ -367,8 +383,8 @@ def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_pag
     page.get_by_role("dialog", name="Acknowledge 3 alerts?").get_by_role(
         "button", name="Acknowledge").click()
     expect(rows.filter(has_text="Acknowledged")).to_have_count(3)
-    done = node.get("/api/v1/alerts?type=alarm&acknowledged=true")["data"]
-    assert sorted(alert["device"] for alert in done) == ["bell-1", "bell-2", "bell-3"]
+    handled = node.get("/api/v1/alerts?type=alarm&acknowledged=true")["data"]
+    assert sorted(alert["device"] for alert in handled) == ["bell-1", "bell-2", "bell-3"]
 
     # The mark outlasts the tab.
     page.get_by_role("heading", name="Alerts").click()
