@@ -202,9 +202,9 @@ def test_save_stays_under_the_pointer_when_the_consequences_come(node, open_page
     page = open_page(f"http://127.0.0.1:{node.http}/#/fences/pier", map_kind="none",
                      viewport={"width": width, "height": height})
     save = page.get_by_role("button", name="Save")
-    page.get_by_label("Name").focus()
+    expect(save).to_be_disabled()
     before = save.bounding_box()
-    page.keyboard.type("s")
+    page.get_by_label("Name").fill("Long pier")
     expect(page.get_by_text("No vehicle would enter or leave")).to_be_attached()
     assert save.bounding_box() == before
 
