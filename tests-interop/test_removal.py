@@ -254,6 +254,23 @@ def test_an_erased_device_is_not_in_the_mail_after_quiet_hours(world: World) -> 
     assert "kept-van" in text and "erased-van" not in text
 
 
+def test_an_alert_on_its_way_to_a_rule_is_erased_with_its_device(world: World) -> None:
+    api = world.api
+    api.done("PUT", "fences/ramp", circle("Ramp", regions=["haste"]))
+    api.done("PUT", "alert-rules/haste", {
+        "name": "Haste", "regions": ["haste"], "types": ["geofenceEnter"],
+        "recipients": [{"channel": "page"}]})
+    api.report("haste", "first-van")
+    until(lambda: '"vehicle":"first-van"' in world.records())
+    # The sink now pauses for a second, with the next alert in its hands.
+    api.report("haste", "hasty-van")
+    api.done("DELETE", "devices/hasty-van")
+    api.report("haste", "last-van")
+    until(lambda: '"vehicle":"last-van"' in world.records())
+    assert not places('"vehicle":"hasty-van"', world.records())
+    api.done("DELETE", "alert-rules/haste")
+
+
 def use_every_feature(world: World, name: str) -> Fleet:
     fleet = Fleet(name, add_tenant(world.api, name, f"{name}:hel"))
     api, only, region = fleet.api, fleet.fill_in("$only"), fleet.region

@@ -8,6 +8,7 @@ use meridian_geo_engine::Coordinate;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
 use meridian_queries::fences::VisibleFences;
+use meridian_shard::Offset;
 use meridian_sinks::{CursorStore, Cursors, Record, SinkError};
 
 /// Characters of the names of fences in a place.
@@ -40,6 +41,20 @@ pub(crate) fn age(node: &Node, record: &Record) -> Option<Duration> {
     let now_ms = node.shards.named(&record.shard)?.leader.log_ms();
     let age_ms = u64::try_from(now_ms - record.at_ms).unwrap_or_default();
     Some(Duration::from_millis(age_ms))
+}
+
+/// Whether the event at `offset` has been erased. An event that the log has dropped has not.
+pub(crate) fn is_erased(node: &Node, name: &str, offset: u64) -> Result<bool, SinkError> {
+    let Some(shard) = node.shards.named(name) else {
+        return Ok(false);
+    };
+    let events = shard.events(Offset(offset), 1).map_err(|error| {
+        SinkError::Retry(format!(
+            "event {offset} of the shard {name} cannot be read: {error}"
+        ))
+    })?;
+    let first = events.first();
+    Ok(first.is_some_and(|(at, event)| at.0 == offset && event.body.is_none()))
 }
 
 pub(crate) fn is_critical(alert: &Alert) -> bool {

@@ -116,7 +116,18 @@ impl NotificationSink {
         Some(new.into_iter().chain(withdrawn).collect())
     }
 
-    async fn store(&mut self, batch: &PendingBatch) -> Result<(), SinkError> {
+    /// Leaves out the alerts that were erased with their device while this sink waited.
+    fn without_erased(&self, alerts: &[PendingAlert]) -> Result<Vec<PendingAlert>, SinkError> {
+        let mut kept = Vec::new();
+        for alert in alerts {
+            if !alert_log::is_erased(&self.node, &alert.shard, alert.place.offset)? {
+                kept.push(alert.clone());
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn store(&mut self, alerts: &[PendingAlert]) -> Result<(), SinkError> {
         let table = self.node.table::<PendingBatch>(Scope::cluster());
         let begun = runtime::now();
         let stored_bytes = || -> usize {
@@ -138,6 +149,10 @@ impl NotificationSink {
             }
             runtime::sleep(POLL_INTERVAL).await;
         }
+        let kept = long_work(alerts.len() * ALERT_BYTES, || self.without_erased(alerts))?;
+        let Some(batch) = PendingBatch::new(kept) else {
+            return Ok(());
+        };
         let stored = table.put(batch.id(), |_| batch.clone()).await;
         self.not_before = runtime::now() + STORE_INTERVAL;
         stored
@@ -169,9 +184,8 @@ impl Sink for NotificationSink {
         if !alerts.is_empty() && !is_urgent {
             runtime::sleep_until(self.not_before).await;
         }
-        let parts = alerts.chunks(BATCH_ALERTS_MAX).map(<[_]>::to_vec);
-        for pending in Vec::from_iter(parts.filter_map(PendingBatch::new)) {
-            self.store(&pending).await?;
+        for part in alerts.chunks(BATCH_ALERTS_MAX) {
+            self.store(part).await?;
         }
         self.cursors.confirmed(cursors);
         Ok(Confirmed::default())
