@@ -97,6 +97,8 @@ def open_page(browser):
         page = context.new_page()
         page.set_default_timeout(WAIT_TIMEOUT_MS)
         page.on("pageerror", lambda error: errors.append(str(error)))
+        # pytest shows these lines only for a test that fails.
+        page.on("requestfailed", lambda request: print(request.failure, request.url))
         page.goto(url)
         return page
 

@@ -91,3 +91,20 @@ def test_the_page_draws_names_from_the_file_and_asks_no_other_server(tmp_path, o
             "href", "https://example.com/licence")
         expect(page.get_by_role("alert")).to_have_count(0)
         assert [url for url in asked if node.url not in url or url.endswith("/x")] == []
+
+
+@pytest.mark.parametrize("lost", ["api/v1/config", "map.pmtiles"])
+def test_the_streets_come_after_a_lost_request(tmp_path, open_page, lost):
+    (tmp_path / "streets.pmtiles").write_bytes(file_of_streets("Жук", "Surveyors"))
+    with running(tmp_path, MAP) as node:
+        page = open_page("about:blank")
+        page.add_init_script(RECORD_LETTERS)
+        page.route(f"**/{lost}", lambda route: route.abort())
+        with page.expect_event("requestfailed", lambda request: request.url.endswith(lost)):
+            page.goto(node.url)
+        page.wait_for_selector(".map[data-ready]")
+        canvas = page.locator(".map canvas").element_handle()
+        page.unroute(f"**/{lost}")
+        expect(page.locator(".credit")).to_contain_text("Surveyors")
+        page.wait_for_function("() => letters.includes('Ж')")
+        assert canvas.evaluate("canvas => canvas.isConnected"), "the map was replaced"

@@ -1,6 +1,6 @@
 // The element of the map. A click opens the vehicle or the fence at that place.
 
-import { useEffect, useRef } from 'react';
+import { useEffect, useRef, useState } from 'react';
 
 import type { Reach } from '../api/failover';
 import { useShared } from '../context';
@@ -33,8 +33,10 @@ export function MapPane({ theme, reach, onChange }: Props) {
   const config = useValue(session.config);
   const fences = useValue(session.fences);
   const container = useRef<HTMLDivElement>(null);
-  // The configuration names the tiles. Without the node, the map is still useful.
-  const canStart = config !== null || reach !== 'answers';
+  // The configuration names the tiles. Without the node, the map is still useful. It stays when the
+  // node returns, because other components draw on it.
+  const [canStart, setCanStart] = useState(false);
+  if (!canStart && (config !== null || reach !== 'answers')) setCanStart(true);
   const options = useRef<Omit<Options, 'container'>>(null);
   useEffect(() => {
     const texts = { map: t('map.label'), zoomIn: t('map.zoomIn'), zoomOut: t('map.zoomOut') };
@@ -56,6 +58,7 @@ export function MapPane({ theme, reach, onChange }: Props) {
     });
     return () => created.remove();
   }, [canStart, session, onChange]);
+  useEffect(() => map?.addTiles(tilesOf(config?.dashboard)), [map, config]);
   useEffect(() => map?.setTheme(theme), [map, theme]);
   useEffect(() => map?.setUnits(units), [map, units]);
   useEffect(() => map?.setFences(fences), [map, fences]);

@@ -26,9 +26,9 @@ import { towns, world } from './base';
 import { putIcons } from './icons';
 import { CRITICAL_MARKER, type Marker } from './markers';
 import { shapesOf, trailShapes } from './shapes';
-import { NOTHING, type Tiles, archiveOf, rasterLayer, styleOf } from './style';
+import { NOTHING, type StreetLayers, type Tiles, archiveOf, styleOf } from './style';
 import { PALETTES, type Theme } from './theme';
-import { watched } from './tiles';
+import { addTileServer } from './tiles';
 import { MovingVehicles } from './vehicles';
 
 /** The fine coast is a megabyte, and only worth it near the ground. */
@@ -39,6 +39,8 @@ const PADDING_PX = 60;
 /** How near a fit may come: closer, a single vehicle would have no surroundings. */
 const FIT_ZOOM_MAX = 16;
 const PICK_PX = 8;
+/** The first layer above the streets. */
+const ABOVE_STREETS = 'areas';
 
 export interface MapTexts {
   map: string;
@@ -83,13 +85,14 @@ export class MapController {
   isDrawing = false;
   /** Fulfilled when the map can be drawn on. */
   readonly ready: Promise<void>;
-  /** Draws the streets of a file in a theme. Null without such a file. */
-  private readonly streets: Promise<((theme: Theme) => void) | null>;
+  private theme: Theme;
+  private hasTiles = false;
+  private streetLayers: StreetLayers | null = null;
 
   constructor({ container, theme, tiles, texts, units }: Options) {
     setWorkerUrl(workerUrl);
-    const archive = tiles && archiveOf(tiles.url);
-    const style = styleOf(theme, tiles && !archive ? watched(tiles) : null);
+    this.theme = theme;
+    const style = styleOf(theme, null);
     for (const [name, { type }] of Object.entries(style.sources)) {
       // Vehicles come as differences.
       if (type === 'geojson' && name !== 'vehicles') this.data.set(name, NOTHING);
@@ -123,22 +126,42 @@ export class MapController {
       for (const [source, data] of this.data) this.put(source, data);
       this.vehicles.start();
       this.setChosenFence(this.chosenFence);
-      void this.loadBase(Boolean(tiles));
+      void this.loadBase();
     });
-    this.streets = this.ready.then(async () =>
-      archive ? (await import('./streets')).addStreets(this.map, archive) : null,
-    );
+    this.addTiles(tiles);
     this.map.on('zoomend', () => {
       this.vehicles.zoomed();
       void this.refine();
     });
   }
 
-  private async loadBase(hasTiles: boolean): Promise<void> {
-    const names = hasTiles ? Promise.resolve(NOTHING) : towns();
+  /** Adds the streets once. A map that starts while its node is down learns of them later. */
+  addTiles(tiles: Tiles | null): void {
+    if (!tiles || this.hasTiles) return;
+    this.hasTiles = true;
+    this.put('places', NOTHING);
+    const archive = archiveOf(tiles.url);
+    void this.ready.then(async () => {
+      this.streetLayers = archive
+        ? await (await import('./streets')).addStreetsFile(this.map, archive)
+        : addTileServer(this.map, tiles.url);
+      this.drawStreets();
+    });
+  }
+
+  private drawStreets(): void {
+    for (const layer of this.streetLayers?.(this.theme) ?? []) {
+      if (this.map.getLayer(layer.id)) this.map.removeLayer(layer.id);
+      this.map.addLayer(layer, ABOVE_STREETS);
+    }
+  }
+
+  private async loadBase(): Promise<void> {
+    const names = this.hasTiles ? Promise.resolve(NOTHING) : towns();
     this.isFine = this.map.getZoom() >= FINE_ZOOM;
     await this.showWorld(this.isFine ? 'fine' : 'coarse');
-    this.put('places', await names);
+    const places = await names;
+    if (!this.hasTiles) this.put('places', places);
     await this.refine();
     // For programs that take pictures of the page.
     this.map.getContainer().parentElement?.setAttribute('data-ready', '');
@@ -184,9 +207,10 @@ export class MapController {
   }
 
   setTheme(theme: Theme): void {
-    void this.streets.then((draw) => draw?.(theme));
+    this.theme = theme;
+    this.drawStreets();
     void this.ready.then(() => {
-      for (const layer of [...styleOf(theme, null).layers, rasterLayer(theme, 'tiles')]) {
+      for (const layer of styleOf(theme, null).layers) {
         if (!this.map.getLayer(layer.id)) continue;
         for (const [name, value] of Object.entries(layer.paint ?? {})) {
           this.map.setPaintProperty(layer.id, name as never, value as never);

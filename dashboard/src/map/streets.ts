@@ -2,16 +2,42 @@
 // loads this module only if the configuration names such a file.
 
 import { type Map as MapLibre, addProtocol } from 'maplibre-gl';
-import { PMTiles, Protocol, TileType } from 'pmtiles';
+import { FetchSource, PMTiles, Protocol, type RangeResponse, TileType } from 'pmtiles';
 
 import { ownerOfFile } from './Credit';
 import { SOURCE, vectorLayers } from './streetLayers';
-import { rasterLayer } from './style';
-import type { Theme } from './theme';
+import { type StreetLayers, rasterLayer } from './style';
 import { failureOf, tileFailure } from './tiles';
 
-/** The first layer above the streets. */
-const ABOVE = 'areas';
+/** The first and the longest pause between two requests for the same bytes. */
+const RETRY_MIN_MS = 1000;
+const RETRY_MAX_MS = 30_000;
+
+/**
+ * Repeats a request while the server is down. The library would keep a failed header or directory,
+ * and the streets would be missing until the page is loaded again.
+ */
+class RetryingSource extends FetchSource {
+  override async getBytes(
+    offset: number,
+    length: number,
+    signal?: AbortSignal,
+    etag?: string,
+  ): Promise<RangeResponse> {
+    for (let pauseMs = RETRY_MIN_MS; ; pauseMs = Math.min(2 * pauseMs, RETRY_MAX_MS)) {
+      try {
+        return await super.getBytes(offset, length, signal, etag);
+      } catch (error) {
+        const failure = failureOf(this.url, error);
+        const { reason } = failure;
+        const isDown = typeof reason === 'number' ? reason >= 500 : reason === 'silent';
+        if (!isDown || signal?.aborted) throw error;
+        tileFailure.set(failure);
+      }
+      await new Promise((done) => setTimeout(done, pauseMs));
+    }
+  }
+}
 
 /** The attribution of a file is HTML. The page takes only its text and its first link. */
 async function readOwner(archive: PMTiles): Promise<void> {
@@ -23,12 +49,9 @@ async function readOwner(archive: PMTiles): Promise<void> {
   if (name) ownerOfFile.set({ name, url });
 }
 
-/** Adds the file to a map. Returns a function that draws it in a theme; null after a failure. */
-export async function addStreets(
-  map: MapLibre,
-  url: string,
-): Promise<((theme: Theme) => void) | null> {
-  const archive = new PMTiles(url);
+/** Adds the file to a map. Returns null if the file cannot be used. */
+export async function addStreetsFile(map: MapLibre, url: string): Promise<StreetLayers | null> {
+  const archive = new PMTiles(new RetryingSource(url));
   const protocol = new Protocol();
   protocol.add(archive);
   const fail = (error: unknown) => tileFailure.set(failureOf(url, error));
@@ -44,17 +67,13 @@ export async function addStreets(
   });
   const header = await archive.getHeader().catch(fail);
   if (!header) return null;
-  readOwner(archive).catch(fail);
+  // The owner is named before the streets are shown.
+  await readOwner(archive).catch(fail);
   const isVector = header.tileType === TileType.Mvt;
   const source = { url: `pmtiles://${url}` };
   map.addSource(
     SOURCE,
     isVector ? { type: 'vector', ...source } : { type: 'raster', tileSize: 256, ...source },
   );
-  return (theme) => {
-    for (const layer of isVector ? vectorLayers(theme) : [rasterLayer(theme, 'streets')]) {
-      if (map.getLayer(layer.id)) map.removeLayer(layer.id);
-      map.addLayer(layer, ABOVE);
-    }
-  };
+  return isVector ? vectorLayers : (theme) => [rasterLayer(theme, 'streets')];
 }

@@ -25,6 +25,9 @@ export interface Tiles {
   credit: string;
 }
 
+/** The layers that draw the streets in a theme. */
+export type StreetLayers = (theme: Theme) => LayerSpecification[];
+
 /** The address of the file, if `url` names one in the format PMTiles, and no tile server. */
 export const archiveOf = (url: string): string | null =>
   /^[^?#]*\.pmtiles(\?[^#]*)?(?=#|$)/.exec(url)?.[0] ?? null;
@@ -53,14 +56,15 @@ const chosenOr = (chosen: string, other: ExpressionSpecification): ExpressionSpe
   other,
 ];
 
+export const rasterSource = (url: string) => ({
+  type: 'raster' as const,
+  tiles: [url],
+  tileSize: 256,
+  maxzoom: 19,
+});
+
 export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
   const palette = PALETTES[theme];
-  const raster = tiles && {
-    type: 'raster' as const,
-    tiles: [tiles.url],
-    tileSize: 256,
-    maxzoom: 19,
-  };
   return {
     version: 8,
     sources: {
@@ -76,7 +80,7 @@ export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
       vehicles: geojson({ ...CLUSTERS, promoteId: 'key' }),
       single: geojson(),
       apart: geojson(),
-      ...(raster && { tiles: raster }),
+      ...(tiles && { tiles: rasterSource(tiles.url) }),
     },
     layers: [
       ...baseLayers(palette, theme, Boolean(tiles)),

@@ -1,10 +1,10 @@
 // Loads the pictures of a tile server, and notices when they fail. MapLibre itself says nothing
 // about a tile that is not found.
 
-import { addProtocol } from 'maplibre-gl';
+import { type Map as MapLibre, addProtocol } from 'maplibre-gl';
 
 import { Observable } from '../ui/observable';
-import type { Tiles } from './style';
+import { type StreetLayers, rasterLayer, rasterSource } from './style';
 
 const SCHEME = 'watched';
 
@@ -47,10 +47,11 @@ async function load(url: string, signal: AbortSignal): Promise<ArrayBuffer> {
   return answer.arrayBuffer();
 }
 
-/** The same tiles, loaded by this module. */
-export function watched(tiles: Tiles): Tiles {
+/** Adds a tile server to a map. `template` is the address of its tiles. */
+export function addTileServer(map: MapLibre, template: string): StreetLayers {
   addProtocol(SCHEME, async ({ url }, { signal }) => ({
     data: await load(url.slice(`${SCHEME}://`.length), signal),
   }));
-  return { ...tiles, url: `${SCHEME}://${tiles.url}` };
+  map.addSource('tiles', rasterSource(`${SCHEME}://${template}`));
+  return (theme) => [rasterLayer(theme, 'tiles')];
 }
