@@ -9,6 +9,11 @@ use std::sync::Arc;
 
 use crate::attachment::Attachment;
 
+/// The changes of a fix have about this size on average.
+const STEP_BYTES: usize = 384;
+/// A longer batch may be a single large value.
+const STEPS_RESERVED_MAX: usize = 1024;
+
 /// One change. The ranges are places in [`BatchChanges::bytes`].
 enum Step {
     Put(Range<usize>, Range<usize>),
@@ -21,6 +26,9 @@ enum Step {
 /// A key without the prefix of its group: the letter of its kind, and the rest.
 pub(crate) type RowKey<'a> = (u8, &'a [u8]);
 
+/// A whole key without the prefix of its group, and the new value; `None` if the row is deleted.
+pub(crate) type ChangedRow<'a> = (&'a [u8], Option<&'a [u8]>);
+
 /// Changes in the order in which they were made.
 #[derive(Default)]
 pub(crate) struct BatchChanges {
@@ -29,7 +37,8 @@ pub(crate) struct BatchChanges {
     /// The attachments that rows hold, each with the key of its row.
     held: Vec<(Range<usize>, Arc<Attachment>)>,
     has_detached: bool,
-    has_ranges: bool,
+    has_row_ranges: bool,
+    has_purge: bool,
     lowest_event: Option<u64>,
 }
 
@@ -38,6 +47,7 @@ impl BatchChanges {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         BatchChanges {
             bytes: Vec::with_capacity(bytes),
+            steps: Vec::with_capacity(STEPS_RESERVED_MAX.min(bytes / STEP_BYTES)),
             ..BatchChanges::default()
         }
     }
@@ -56,7 +66,7 @@ impl BatchChanges {
         if from < to {
             let step = Step::DeleteRange(self.copy_key(from), self.copy_key(to));
             self.steps.push(step);
-            self.has_ranges = true;
+            self.has_row_ranges = true;
         }
     }
 
@@ -79,7 +89,7 @@ impl BatchChanges {
 
     pub(crate) fn purge_events_below(&mut self, offset: u64) {
         self.steps.push(Step::PurgeEvents(offset));
-        self.has_ranges = true;
+        self.has_purge = true;
         self.lowest_event = Some(0);
     }
 
@@ -91,12 +101,30 @@ impl BatchChanges {
 
     /// Whether rows or events are deleted in ranges.
     pub(crate) fn has_ranges(&self) -> bool {
-        self.has_ranges
+        self.has_row_ranges || self.has_purge
+    }
+
+    /// Whether [`BatchChanges::rows`] has all changes of the state.
+    pub(crate) fn has_only_single_rows(&self) -> bool {
+        !self.has_row_ranges && !self.has_detached && self.held.is_empty()
+    }
+
+    /// The rows that are set or deleted one by one, in order.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = ChangedRow<'_>> {
+        self.steps.iter().filter_map(|step| match step {
+            Step::Put(key, value) => Some((self.at(key), Some(self.at(value)))),
+            Step::Delete(key) => Some((self.at(key), None)),
+            Step::DeleteRange(..) | Step::Event(..) | Step::PurgeEvents(_) => None,
+        })
     }
 
     /// The events below this offset are unchanged.
     pub(crate) fn lowest_event(&self) -> u64 {
         self.lowest_event.unwrap_or(u64::MAX)
+    }
+
+    fn at(&self, place: &Range<usize>) -> &[u8] {
+        &self.bytes[place.clone()]
     }
 
     fn copy(&mut self, bytes: &[u8]) -> Range<usize> {
@@ -121,37 +149,42 @@ pub(crate) struct NetChanges<'a> {
     pub(crate) rows: BTreeMap<&'a [u8], Option<&'a [u8]>>,
     pub(crate) held: Vec<(&'a [u8], &'a Arc<Attachment>)>,
     pub(crate) has_detached: bool,
-    /// The stored events below this offset are deleted.
-    pub(crate) purged_below: u64,
-    /// New and replaced events, by rising offset.
-    pub(crate) events: Vec<(u64, &'a [u8])>,
-    /// The size of all keys, values and events, with those that later ones replace.
-    pub(crate) bytes: usize,
+    pub(crate) events: NetEvents<'a>,
 }
 
 impl<'a> NetChanges<'a> {
-    pub(crate) fn of(batches: &'a [BatchChanges]) -> Self {
-        let mut net = NetChanges::default();
+    /// The result of `earlier` rows, and then `batches`.
+    pub(crate) fn of(
+        earlier: impl Iterator<Item = ChangedRow<'a>>,
+        batches: &'a [BatchChanges],
+    ) -> Self {
+        let mut net = NetChanges {
+            rows: earlier.collect(),
+            events: NetEvents::of(batches),
+            ..NetChanges::default()
+        };
         for changes in batches {
-            let at = |place: &Range<usize>| &changes.bytes[place.clone()];
+            let at = |place| changes.at(place);
             for step in &changes.steps {
                 match step {
                     Step::Put(key, value) => drop(net.rows.insert(at(key), Some(at(value)))),
                     Step::Delete(key) => drop(net.rows.insert(at(key), None)),
                     Step::DeleteRange(from, to) => net.delete_range(at(from)..at(to)),
-                    Step::Event(offset, record) => net.put_event(*offset, at(record)),
-                    Step::PurgeEvents(below) => {
-                        net.events.retain(|(offset, _)| offset >= below);
-                        net.purged_below = net.purged_below.max(*below);
-                    }
+                    Step::Event(..) | Step::PurgeEvents(_) => {}
                 }
             }
             let held = changes.held.iter().map(|(key, held)| (at(key), held));
             net.held.extend(held);
             net.has_detached |= changes.has_detached;
-            net.bytes += changes.bytes.len();
         }
         net
+    }
+
+    /// The size of all keys, values and events.
+    pub(crate) fn bytes(&self) -> usize {
+        let rows = self.rows.iter();
+        let rows = rows.map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len));
+        rows.sum::<usize>() + self.events.bytes()
     }
 
     /// The rows whose keys begin with `prefix`.
@@ -172,14 +205,48 @@ impl<'a> NetChanges<'a> {
         deleted.for_each(drop);
         self.ranges.push(keys);
     }
+}
 
-    fn put_event(&mut self, offset: u64, record: &'a [u8]) {
-        if self.events.last().is_none_or(|(last, _)| *last < offset) {
-            return self.events.push((offset, record));
+/// The result of many changes for the event log.
+#[derive(Default)]
+pub(crate) struct NetEvents<'a> {
+    /// The stored events below this offset are deleted.
+    pub(crate) purged_below: u64,
+    /// New and replaced events, by rising offset.
+    pub(crate) records: Vec<(u64, &'a [u8])>,
+}
+
+impl<'a> NetEvents<'a> {
+    pub(crate) fn of(batches: &'a [BatchChanges]) -> Self {
+        let mut net = NetEvents::default();
+        for changes in batches {
+            for step in &changes.steps {
+                match step {
+                    Step::Event(offset, record) => net.put(*offset, changes.at(record)),
+                    Step::PurgeEvents(below) => {
+                        net.records.retain(|(offset, _)| offset >= below);
+                        net.purged_below = net.purged_below.max(*below);
+                    }
+                    Step::Put(..) | Step::Delete(_) | Step::DeleteRange(..) => {}
+                }
+            }
         }
-        match self.events.binary_search_by_key(&offset, |event| event.0) {
-            Ok(at) => self.events[at].1 = record,
-            Err(at) => self.events.insert(at, (offset, record)),
+        net
+    }
+
+    /// The size of the records, each with its offset.
+    pub(crate) fn bytes(&self) -> usize {
+        let records = self.records.iter();
+        records.map(|(_, it)| size_of::<u64>() + it.len()).sum()
+    }
+
+    fn put(&mut self, offset: u64, record: &'a [u8]) {
+        if self.records.last().is_none_or(|(last, _)| *last < offset) {
+            return self.records.push((offset, record));
+        }
+        match self.records.binary_search_by_key(&offset, |event| event.0) {
+            Ok(at) => self.records[at].1 = record,
+            Err(at) => self.records.insert(at, (offset, record)),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Collects the changes of the states in memory, and writes them to RocksDB once a second.
+//! Collects the changes of the states in memory, and decides when RocksDB gets them.
 //!
-//! `apply ─► changes ─► **collected** ─► RocksDB`. A row that changes often is then written once,
-//! and `apply` does not wait for RocksDB. A crash loses these changes like those in the memory
-//! tables, and the log restores both. Each reader of a state has its changes written first.
+//! `apply ─► changes ─► **collected** ─► deferred rows, RocksDB`. A thread takes the changes once a
+//! second, so `apply` does not wait for RocksDB. A crash loses these changes like those in the
+//! memory tables, and the log restores both. A reader of a state takes the waiting changes itself.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,21 +10,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use rocksdb::{Snapshot, WriteBatch};
+use parking_lot::{Mutex, MutexGuard};
+use rocksdb::Snapshot;
 use tokio::sync::watch;
 
-use super::changes::{BatchChanges, NetChanges};
-use super::event_blocks::{BLOCKS_VERSION, EventRows};
-use super::keys::prefix;
+use super::Database;
+use super::changes::BatchChanges;
+use super::deferred_rows::DeferredRows;
+use super::keys::{APPLIED, prefix};
 use super::reclaim::{KeyRange, reclaim};
 use super::sections::StateAt;
-use super::{Database, Family};
 use crate::long_work::{in_place, long_work};
 
-/// Longest time for which a change stays in memory.
+/// Longest time for which a batch waits for the thread.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// With this many bytes of all groups, the thread begins to write before its time. Larger batches
 /// would get new pages from the system each time.
@@ -33,14 +33,29 @@ const WRITE_BYTES: usize = 2 << 20;
 const COLLECTED_BYTES_MAX: usize = 16 << 20;
 /// A group with fewer bytes does not: it would wait for the long write of another group.
 const OWN_WRITE_BYTES_MIN: usize = 512 << 10;
-/// The kind, the column family and the two lengths of a row in a batch of RocksDB, at most.
-const ROW_HEAD_BYTES: usize = 12;
+/// The deferred rows of all groups may take this fraction (1/n) of the memory, within these limits.
+const DEFERRED_MEMORY_DIVISOR: u64 = 16;
+const DEFERRED_BYTES_MIN: u64 = 8 << 20;
+const DEFERRED_BYTES_MAX: u64 = 192 << 20;
+
+/// When RocksDB gets the rows of a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowWrite {
+    Now,
+    WhenDue,
+}
+
+/// By the key prefix of a group, the record of its applied index.
+type AppliedRecords = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The changes of all groups that RocksDB does not have yet.
 #[derive(Default)]
 pub(crate) struct CollectedChanges {
     groups: Mutex<BTreeMap<String, Arc<GroupChanges>>>,
+    /// The size of the waiting batches.
     bytes: AtomicUsize,
+    deferred_bytes: AtomicUsize,
+    deferred_bytes_max: usize,
     /// Wakes the thread of [`StateWriter`], which ends without it.
     wake: Mutex<Option<SyncSender<()>>>,
 }
@@ -53,7 +68,14 @@ pub(crate) struct GroupChanges {
     pub(crate) is_replacing: watch::Sender<bool>,
     waiting: Mutex<Waiting>,
     /// Held during a write, so that changes reach RocksDB in their order. Locked before `waiting`.
-    turn: Mutex<()>,
+    turn: Mutex<DeferredRows>,
+}
+
+impl GroupChanges {
+    /// The events below this offset are purged, although RocksDB may still have them.
+    pub(crate) fn purged_below(&self) -> u64 {
+        self.waiting.lock().purged_below
+    }
 }
 
 #[derive(Default)]
@@ -64,6 +86,8 @@ struct Waiting {
     lowest_event: Option<u64>,
     /// The same for the batches that are being written.
     lowest_in_writing: Option<u64>,
+    /// That of the deferred rows, for readers of events, which do not wait for the turn.
+    purged_below: u64,
     /// After a failed write, later changes must not be written: the state would have a gap.
     failure: Option<String>,
 }
@@ -82,6 +106,15 @@ impl Waiting {
 }
 
 impl CollectedChanges {
+    /// See [`crate::StorageOptions::memory_bytes_max`].
+    pub(crate) fn new(memory_bytes_max: Option<u64>) -> Self {
+        let share = memory_bytes_max.unwrap_or(0) / DEFERRED_MEMORY_DIVISOR;
+        CollectedChanges {
+            deferred_bytes_max: share.clamp(DEFERRED_BYTES_MIN, DEFERRED_BYTES_MAX) as usize,
+            ..Self::default()
+        }
+    }
+
     /// The changes of `group`.
     pub(crate) fn of(&self, group: &str) -> Arc<GroupChanges> {
         let mut groups = self.groups.lock();
@@ -100,7 +133,17 @@ impl CollectedChanges {
 
     /// The memory that the changes of all groups take.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
+        self.bytes.load(Ordering::Relaxed) + self.deferred_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether a group may keep its deferred rows, and defer further ones.
+    fn may_defer(&self, deferred: &mut DeferredRows) -> bool {
+        let now = Instant::now();
+        if self.deferred_bytes.load(Ordering::Relaxed) > self.deferred_bytes_max {
+            deferred.note_full(now);
+            return false;
+        }
+        deferred.may_wait(now)
     }
 
     /// All groups, in the order in which they are locked.
@@ -129,11 +172,14 @@ impl Database {
             let before = self.collected.bytes.fetch_add(bytes, Ordering::Relaxed);
             (before, waiting.bytes)
         };
-        if frees || before + bytes > COLLECTED_BYTES_MAX && own >= OWN_WRITE_BYTES_MIN {
-            let deleted = in_place(|| self.write_in_turn(group))?;
-            if frees && !deleted.is_empty() {
+        if frees {
+            let write = || self.write_waiting(group, &mut group.turn.lock(), RowWrite::Now);
+            let deleted = in_place(write)?;
+            if !deleted.is_empty() {
                 reclaim(self, deleted);
             }
+        } else if before + bytes > COLLECTED_BYTES_MAX && own >= OWN_WRITE_BYTES_MIN {
+            drop(self.take_turn(group, RowWrite::WhenDue)?);
         } else if before + bytes > WRITE_BYTES
             && let Some(wake) = &*self.collected.wake.lock()
         {
@@ -144,35 +190,67 @@ impl Database {
 
     /// Returns when RocksDB has all changes of `group` that were collected before.
     pub(crate) fn write_collected(&self, group: &GroupChanges) -> io::Result<()> {
-        self.write_if(group, |_| true)
+        self.take_turn(group, RowWrite::Now).map(drop)
     }
 
-    /// The same for the changes to the events below offset `end`. A reader that is far behind the
-    /// newest events waits for nothing.
+    /// The same for the events below offset `end`, except for [`GroupChanges::purged_below`]. A
+    /// reader that is far behind the newest events waits for nothing.
     pub(crate) fn write_events_below(&self, group: &GroupChanges, end: u64) -> io::Result<()> {
-        self.write_if(group, |lowest_event| lowest_event < end)
+        let unwritten = {
+            let waiting = group.waiting.lock();
+            waiting.check()?;
+            [waiting.lowest_event, waiting.lowest_in_writing]
+        };
+        match unwritten.into_iter().flatten().any(|lowest| lowest < end) {
+            true => self.take_turn(group, RowWrite::WhenDue).map(drop),
+            false => Ok(()),
+        }
     }
 
     /// Writes the changes of all groups, one group after the other.
     pub(crate) fn write_all_collected(&self) -> io::Result<()> {
+        self.write_all(RowWrite::Now)
+    }
+
+    fn write_all(&self, rows: RowWrite) -> io::Result<()> {
         let groups = self.collected.all();
-        (groups.iter()).try_for_each(|group| self.write_collected(group))
+        (groups.iter()).try_for_each(|group| self.take_turn(group, rows).map(drop))
     }
 
     /// A snapshot of the store that has the states of all groups as they were at one moment.
     pub(crate) fn moment(&self) -> io::Result<Snapshot<'_>> {
+        Ok(self.common_moment(RowWrite::Now)?.0)
+    }
+
+    /// The applied indexes of all groups at one moment: a snapshot of the store, and the deferred
+    /// records that replace those in it.
+    pub(crate) fn applied_moment(&self) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
+        self.common_moment(RowWrite::WhenDue)
+    }
+
+    fn common_moment(&self, rows: RowWrite) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
         // Readers of all groups wait for the second round, so most is written before.
-        self.write_all_collected()?;
+        self.write_all(rows)?;
         let groups = self.collected.all();
-        let _turns: Vec<_> = groups.iter().map(|group| group.turn.lock()).collect();
+        let mut turns: Vec<_> = groups.iter().map(|group| group.turn.lock()).collect();
         let mut waiting: Vec<_> = groups.iter().map(|group| group.waiting.lock()).collect();
         waiting.iter().try_for_each(|waiting| waiting.check())?;
         let taken: Vec<_> = waiting.iter_mut().map(|waiting| waiting.take()).collect();
         drop(waiting);
-        // Also after a failure, so that no group loses its changes unnoticed.
-        let written = groups.iter().zip(taken);
-        let written = written.map(|(group, taken)| self.write_taken(group, taken).map(drop));
-        written.fold(Ok(()), Result::and)?;
+        let (mut written, mut applied) = (Ok(()), AppliedRecords::new());
+        for ((group, deferred), taken) in groups.iter().zip(&mut turns).zip(taken) {
+            // Also after a failure, so that no group loses its changes unnoticed.
+            written = written.and(self.write_taken(group, deferred, taken, rows).map(drop));
+            let record = deferred.get(&[APPLIED]).flatten();
+            applied.extend(record.map(|record| (group.prefix.clone(), record.to_vec())));
+        }
+        written.map(|()| (self.db.snapshot(), applied))
+    }
+
+    /// A snapshot of the store in which `group` has all changes that were collected before, and no
+    /// early events.
+    pub(crate) fn moment_of(&self, group: &GroupChanges) -> io::Result<Snapshot<'_>> {
+        let _turn = self.take_turn(group, RowWrite::Now)?;
         Ok(self.db.snapshot())
     }
 
@@ -182,8 +260,7 @@ impl Database {
         group: &GroupChanges,
         read: impl FnOnce(&StateAt<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
-        self.write_collected(group)?;
-        let (store, moment, prefix) = (self, &self.db.snapshot(), &group.prefix[..]);
+        let (store, moment, prefix) = (self, &self.moment_of(group)?, &group.prefix[..]);
         read(&StateAt {
             store,
             moment,
@@ -198,123 +275,76 @@ impl Database {
         group: &GroupChanges,
         plan: impl FnOnce(&StateAt<'_>) -> io::Result<BatchChanges>,
     ) -> io::Result<()> {
-        self.write_collected(group)?;
-        let _turn = group.turn.lock();
+        let mut turn = self.take_turn(group, RowWrite::Now)?;
         let (store, moment, prefix) = (self, &self.db.snapshot(), &group.prefix[..]);
         let changes = plan(&StateAt {
             store,
             moment,
             prefix,
         })?;
-        self.write_batches(prefix, vec![changes]).map(drop)
+        (self.write_batches(prefix, &mut turn, vec![changes])).map(drop)
     }
 
-    /// `is_needed` gets the first event that the unwritten changes touch.
-    fn write_if(&self, group: &GroupChanges, is_needed: impl Fn(u64) -> bool) -> io::Result<()> {
-        let bytes = {
-            let waiting = group.waiting.lock();
-            waiting.check()?;
-            let unwritten = [waiting.lowest_event, waiting.lowest_in_writing];
-            if !unwritten.into_iter().flatten().any(is_needed) {
-                return Ok(());
-            }
-            match group.turn.is_locked() {
-                true => usize::MAX,
-                false => waiting.bytes,
-            }
-        };
-        long_work(bytes, || self.write_in_turn(group)).map(drop)
+    /// Takes the waiting changes of `group`. RocksDB and the returned rows then have its state, and
+    /// do not change while the caller holds the lock.
+    pub(super) fn take_turn<'a>(
+        &self,
+        group: &'a GroupChanges,
+        rows: RowWrite,
+    ) -> io::Result<MutexGuard<'a, DeferredRows>> {
+        let free = group.turn.try_lock();
+        let mut turn = free.unwrap_or_else(|| in_place(|| group.turn.lock()));
+        self.write_waiting(group, &mut turn, rows)?;
+        Ok(turn)
     }
 
-    fn write_in_turn(&self, group: &GroupChanges) -> io::Result<Vec<KeyRange>> {
-        let _turn = group.turn.lock();
+    fn write_waiting(
+        &self,
+        group: &GroupChanges,
+        deferred: &mut DeferredRows,
+        rows: RowWrite,
+    ) -> io::Result<Vec<KeyRange>> {
         let taken = {
             let mut waiting = group.waiting.lock();
             waiting.check()?;
             waiting.take()
         };
-        self.write_taken(group, taken)
+        self.write_taken(group, deferred, taken, rows)
     }
 
     fn write_taken(
         &self,
         group: &GroupChanges,
+        deferred: &mut DeferredRows,
         (batches, bytes): (Vec<BatchChanges>, usize),
+        rows: RowWrite,
     ) -> io::Result<Vec<KeyRange>> {
-        if batches.is_empty() {
+        let may_defer = rows == RowWrite::WhenDue && self.collected.may_defer(deferred);
+        if batches.is_empty() && (may_defer || deferred.is_empty()) {
             return Ok(Vec::new());
         }
-        let written = self.write_batches(&group.prefix, batches);
+        let (prefix, before) = (&group.prefix[..], deferred.bytes());
+        let written = long_work(bytes, || {
+            match may_defer && self.defer_rows(prefix, deferred, &batches)? {
+                true => Ok(Vec::new()),
+                false => long_work(before, || self.write_batches(prefix, deferred, batches)),
+            }
+        });
+        let grown = deferred.bytes().wrapping_sub(before);
+        (self.collected.deferred_bytes).fetch_add(grown, Ordering::Relaxed);
         self.collected.bytes.fetch_sub(bytes, Ordering::Relaxed);
         let failure = written.as_ref().err().map(|error| {
-            let name = group.prefix.strip_suffix(&[0]).unwrap_or_default();
-            let name = String::from_utf8_lossy(name);
+            let name = String::from_utf8_lossy(prefix.strip_suffix(&[0]).unwrap_or_default());
             format!("the state of {name} could not be written: {error}")
         });
         {
             let mut waiting = group.waiting.lock();
             waiting.lowest_in_writing = None;
+            waiting.purged_below = deferred.purged_below;
             waiting.failure.clone_from(&failure);
         }
         failure.inspect(|failure| self.failed(failure));
         written
-    }
-
-    /// Writes one batch of RocksDB. Returns the ranges that it deletes.
-    fn write_batches(
-        &self,
-        prefix: &[u8],
-        batches: Vec<BatchChanges>,
-    ) -> io::Result<Vec<KeyRange>> {
-        let net = NetChanges::of(&batches);
-        let (batch, deleted) = self.batch_of(prefix, &net)?;
-        let held = net.held.iter();
-        let held = Vec::from_iter(held.map(|(key, it)| ([prefix, key].concat(), Arc::clone(it))));
-        let has_detached = net.has_detached;
-        // The memory table makes one more copy of a large import, and can use this memory for it.
-        drop(net);
-        drop(batches);
-        let written = self.write_state(batch, &held, has_detached);
-        written.map(|()| deleted).map_err(io::Error::other)
-    }
-
-    /// The batch with the rows and the events of `net`, and the ranges that it deletes.
-    fn batch_of(
-        &self,
-        prefix: &[u8],
-        net: &NetChanges<'_>,
-    ) -> io::Result<(WriteBatch, Vec<KeyRange>)> {
-        let state = self.column(Family::State);
-        let mut batch = WriteBatch::with_capacity_bytes(
-            net.bytes + net.rows.len() * (prefix.len() + ROW_HEAD_BYTES),
-        );
-        let whole = |key: &[u8]| [prefix, key].concat();
-        let mut deleted = Vec::new();
-        for keys in &net.ranges {
-            let (from, to) = (whole(keys.start), whole(keys.end));
-            batch.delete_range_cf(&state, &from, &to);
-            deleted.push((Family::State, from, to));
-        }
-        let mut key = prefix.to_vec();
-        for (rest, value) in &net.rows {
-            key.truncate(prefix.len());
-            key.extend_from_slice(rest);
-            match value {
-                Some(value) => batch.put_cf(&state, &key, value),
-                None => batch.delete_cf(&state, &key),
-            }
-        }
-        self.extend_journals(prefix, net, &mut batch)?;
-        if net.purged_below > 0 || !net.events.is_empty() {
-            let events = EventRows {
-                store: self,
-                prefix,
-            };
-            let makes_blocks = self.version.load(Ordering::Acquire) >= BLOCKS_VERSION;
-            let purged = events.write(&mut batch, (net.purged_below, &net.events), makes_blocks)?;
-            deleted.extend(purged.map(|(from, to)| (Family::Events, from, to)));
-        }
-        Ok((batch, deleted))
     }
 }
 
@@ -333,8 +363,12 @@ impl StateWriter {
             loop {
                 let is_last = woken.recv_timeout(WRITE_INTERVAL);
                 let is_last = is_last == Err(RecvTimeoutError::Disconnected);
+                let rows = match is_last {
+                    true => RowWrite::Now,
+                    false => RowWrite::WhenDue,
+                };
                 // The store has reported its failure, and each later write returns it.
-                if written.write_all_collected().is_err() || is_last {
+                if written.write_all(rows).is_err() || is_last {
                     return;
                 }
             }

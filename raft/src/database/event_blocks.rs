@@ -106,7 +106,20 @@ impl<'a> EventRows<'a> {
         Ok(purged)
     }
 
-    fn put(self, batch: &mut WriteBatch, events: &[StoredRecord<'_>], makes_blocks: bool) {
+    /// Whether an event at `offset` or behind it is stored.
+    pub(super) fn has_any_from(self, offset: u64) -> io::Result<bool> {
+        let mut rows = self.rows(ReadOptions::default());
+        rows.seek(numbered(self.prefix, offset));
+        self.status(&rows).map(|()| rows.valid())
+    }
+
+    /// Adds sorted events to `batch`, of which no stored row has any.
+    pub(super) fn put(
+        self,
+        batch: &mut WriteBatch,
+        events: &[StoredRecord<'_>],
+        makes_blocks: bool,
+    ) {
         let column = self.store.column(Family::Events);
         let mut block = Vec::new();
         for (at, (offset, record)) in events.iter().enumerate() {

@@ -25,6 +25,9 @@ const INSTALLING: &[u8] = b"installing";
 pub(crate) const VACANCY: &[u8] = b"\0vacancy";
 /// Precedes the name of a group in a [`dropping_mark`].
 pub(crate) const DROPPING: &[u8] = b"\0dropping";
+/// Precedes the prefix of a group, among the events. The value is the offset of the first event
+/// that the stored state does not know.
+pub(crate) const EARLY_EVENTS: &[u8] = b"\0early";
 /// The key of the name of the store's format.
 pub(crate) const FORMAT_KEY: &[u8] = b"\0format";
 

@@ -8,6 +8,8 @@ pub(crate) mod cluster_id;
 pub(crate) mod collected;
 mod column_families;
 mod compaction_thread;
+mod current_rows;
+mod deferred_rows;
 pub(crate) mod directory_lock;
 mod error;
 pub(crate) mod event_blocks;
@@ -20,6 +22,7 @@ mod open_count;
 pub(crate) mod reclaim;
 pub(crate) mod sections;
 pub(crate) mod space;
+mod state_batches;
 pub(crate) mod succession;
 pub(crate) mod writer;
 
@@ -91,6 +94,7 @@ impl Database {
         db: DB,
         path: &Path,
         lock: DirectoryLock,
+        memory_bytes_max: Option<u64>,
         on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> Self {
         Database {
@@ -102,7 +106,7 @@ impl Database {
             on_failure,
             reclaiming: Reclaiming::default(),
             attachments: Attachments::default(),
-            collected: CollectedChanges::default(),
+            collected: CollectedChanges::new(memory_bytes_max),
             version: AtomicU32::new(0),
             successor: tokio::sync::watch::Sender::new(None),
             _lock: lock,

@@ -147,8 +147,7 @@ fn skipped_sections(state: &StateAt<'_>) -> io::Result<Vec<Vec<u8>>> {
 
 fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> io::Result<Fingerprint> {
     let (store, prefix) = (&*storage.inner, &prefix(group)[..]);
-    storage.write_collected(group)?;
-    let moment = &store.db.snapshot();
+    let moment = &store.moment_of(&store.collected.of(group))?;
     fixed();
     let mut hash = Sha256::new();
     let (mut keys, mut events) = (0, 0);

@@ -12,11 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use meridian_proto::raft::v1;
 use openraft::entry::RaftEntry as _;
+use prost::Message as _;
 
 use crate::codec;
+use crate::database::keys::prefix;
+use crate::database::sections::StateAt;
 use crate::database::space::SpaceLevel;
 use crate::replica::log_store::LogStore;
-use crate::replica::machine::read_applied;
 use crate::replica::snapshot;
 use crate::storage::Storage;
 
@@ -102,19 +104,24 @@ pub fn last_applied(
     storage: &Storage,
     groups: &[String],
 ) -> io::Result<Option<BTreeMap<String, v1::LogId>>> {
-    for group in groups {
-        if read_applied(storage, group)?.0.is_none() {
-            return Ok(None);
-        }
-    }
-    let moment = storage.inner.moment()?;
+    let store = &*storage.inner;
+    let (moment, deferred) = &store.applied_moment()?;
     let mut last_entries = BTreeMap::new();
     for group in groups {
-        if snapshot::is_installing(storage, &moment, group)? {
+        let prefix = &prefix(group)[..];
+        let stored = StateAt {
+            store,
+            moment,
+            prefix,
+        };
+        let last = match deferred.get(prefix) {
+            Some(record) => v1::Applied::decode(&record[..])?.last,
+            None => stored.last_applied()?,
+        };
+        let (Some(last), false) = (last, snapshot::is_installing(storage, moment, group)?) else {
             return Ok(None);
-        }
-        let last = snapshot::read_applied(storage, &moment, group)?.last;
-        last_entries.extend(last.map(|last| (group.clone(), last)));
+        };
+        last_entries.insert(group.clone(), last);
     }
     Ok(Some(last_entries))
 }

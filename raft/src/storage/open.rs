@@ -36,7 +36,8 @@ pub struct StorageOptions {
     pub on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     /// Bytes that should stay free on the volume. `None`: [`Volume::min_free`].
     pub min_free: Option<u64>,
-    /// The memory limit of the process, which sizes the memory tables. `None`: small ones.
+    /// The memory limit of the process, which sizes the memory tables and the deferred rows.
+    /// `None`: small ones.
     pub memory_bytes_max: Option<u64>,
     /// Function that measures the volume.
     pub measure: Measure,
@@ -96,17 +97,10 @@ impl Storage {
         let lock = DirectoryLock::acquire(path)?;
         let is_new = !path.join("CURRENT").exists();
         let recovered = open_checks::check_files(path, is_new, &versions)?;
-        let db =
-            DB::open_cf_descriptors(&database_options(), path, columns(options.memory_bytes_max))
-                .map_err(|error| engine(&error))?;
-        let inner = Arc::new(Database::new(
-            db,
-            path,
-            lock,
-            Arc::clone(&options.on_failure),
-        ));
+        let inner = Arc::new(open_database(path, lock, &options)?);
         open_checks::check_format(&inner, is_new, recovered.is_some(), options.fsync)?;
         open_checks::check_not_diverged(&inner)?;
+        (inner.delete_early_events()).map_err(|error| engine(&error))?;
         if options.fsync {
             let on_failure = Arc::clone(&options.on_failure);
             let watermark = Watermark::start(&path.join(WATERMARK), on_failure);
@@ -170,6 +164,18 @@ fn create_directory(path: &Path, options: &StorageOptions) -> Result<Space, Open
         });
     }
     Ok(space)
+}
+
+fn open_database(
+    path: &Path,
+    lock: DirectoryLock,
+    options: &StorageOptions,
+) -> Result<Database, OpenError> {
+    let (memory_bytes_max, on_failure) =
+        (options.memory_bytes_max, Arc::clone(&options.on_failure));
+    let db = DB::open_cf_descriptors(&database_options(), path, columns(memory_bytes_max));
+    let db = db.map_err(|error| engine_error(path, &error))?;
+    Ok(Database::new(db, path, lock, memory_bytes_max, on_failure))
 }
 
 fn append_options(

@@ -14,7 +14,10 @@ use crate::attachment::Attachment;
 use crate::database::changes::BatchChanges;
 use crate::database::collected::GroupChanges;
 use crate::database::event_blocks::EventRows;
-use crate::database::keys::{APPLIED, ATTACHED, COMPARISONS, GAP, SECTION, TERM_STARTS, USER};
+use crate::database::keys::{
+    APPLIED, ATTACHED, COMPARISONS, GAP, SECTION, TERM_STARTS, USER, starting_with,
+};
+use crate::database::sections::user_key;
 use crate::database::space::SpaceLevel;
 use crate::database::{Database, Family};
 use crate::storage::stand_in::{StateStandIn, WritesStandIn};
@@ -196,10 +199,7 @@ impl StateReader {
     pub fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
         match &self.0 {
             ReadsFrom::Engine(engine) => {
-                let inner = engine.current();
-                let key = [&engine.group.prefix, &[USER][..], key].concat();
-                let value = inner.db.get_cf(&inner.column(Family::State), key);
-                let value = value.map_err(|error| inner.unreadable(error));
+                let value = engine.inner.current_row(&engine.group, &user_key(key));
                 value.unwrap_or_else(|error| panic!("{error}"))
             }
             ReadsFrom::StandIn(state) => {
@@ -278,12 +278,14 @@ impl StateReader {
 
     /// The prefixes of the sections that have a record of this kind.
     fn sections_with(&self, kind: &[u8]) -> Vec<Vec<u8>> {
-        let ReadsFrom::Engine(EngineReader { inner, group }) = &self.0 else {
-            return Vec::new();
-        };
-        let records = inner.read_state(group, |state| state.records::<()>(kind));
-        let records = records.unwrap_or_else(|error| panic!("{error}"));
-        records.into_keys().collect()
+        let mut prefixes = Vec::new();
+        if let ReadsFrom::Engine(engine) = &self.0 {
+            engine.scan_keys(starting_with(kind), false, &mut |key, _| {
+                prefixes.push(key[kind.len()..].to_vec());
+                true
+            });
+        }
+        prefixes
     }
 
     /// Watches whether a snapshot is replacing the state. `None` for a stand-in, which does that
@@ -309,31 +311,12 @@ impl StateReader {
 }
 
 impl EngineReader {
-    /// The store, with all changes of the group.
-    fn current(&self) -> &Database {
-        let written = self.inner.write_collected(&self.group);
-        written.unwrap_or_else(|error| panic!("{error}"));
-        &self.inner
-    }
-
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
-        let own = self.group.prefix.len() + 1;
-        let from = [&self.group.prefix, &[USER][..], prefix].concat();
-        let mut options = ReadOptions::default();
-        options.set_total_order_seek(true);
-        let rows = self.current().db.iterator_cf_opt(
-            &self.inner.column(Family::State),
-            options,
-            IteratorMode::From(&from, Direction::Forward),
-        );
-        for row in rows {
-            let row = row.map_err(|error| self.inner.unreadable(error));
-            let (key, value) = row.unwrap_or_else(|error| panic!("{error}"));
-            if !key.starts_with(&from) {
-                break;
-            }
-            visit(&key[own..], &value);
-        }
+        let keys = starting_with(&user_key(prefix));
+        self.scan_keys(keys, false, &mut |key, value| {
+            visit(&key[1..], value);
+            true
+        });
     }
 
     fn scan_range(
@@ -342,33 +325,25 @@ impl EngineReader {
         is_reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) {
-        let whole = |key: &[u8]| [&self.group.prefix, &[USER][..], key].concat();
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(whole(keys.start));
-        options.set_iterate_upper_bound(whole(keys.end));
-        let column = self.inner.column(Family::State);
-        let mut rows = self.current().db.raw_iterator_cf_opt(&column, options);
-        match is_reverse {
-            true => rows.seek_to_last(),
-            false => rows.seek_to_first(),
-        }
-        while let Some((key, value)) = rows.item()
-            && visit(&key[self.group.prefix.len() + 1..], value)
-        {
-            match is_reverse {
-                true => rows.prev(),
-                false => rows.next(),
-            }
-        }
-        if let Err(error) = rows.status() {
-            panic!("{}", self.inner.unreadable(error));
-        }
+        let keys = user_key(keys.start)..user_key(keys.end);
+        self.scan_keys(keys, is_reverse, &mut |key, value| visit(&key[1..], value));
+    }
+
+    /// These keys begin with the letter of their kind.
+    fn scan_keys(
+        &self,
+        keys: Range<Vec<u8>>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        let scanned = (self.inner).scan_current(&self.group, keys, is_reverse, visit);
+        scanned.unwrap_or_else(|error| panic!("{error}"));
     }
 
     fn scan_attached(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) -> io::Result<()> {
         let from = [&self.group.prefix, &[ATTACHED][..], prefix].concat();
         let (moment, column) = (
-            self.current().db.snapshot(),
+            self.inner.moment_of(&self.group)?,
             self.inner.column(Family::State),
         );
         for row in moment.iterator_cf(&column, IteratorMode::From(&from, Direction::Forward)) {
@@ -399,7 +374,7 @@ impl EngineReader {
             store: &self.inner,
             prefix: &self.group.prefix,
         };
-        let mut events = Vec::new();
+        let (from, mut events) = (from.max(self.group.purged_below()), Vec::new());
         stored.scan(from, ReadOptions::default(), &mut |offset, record| {
             events.push((offset, Bytes::copy_from_slice(record)));
             events.len() < max

@@ -3,9 +3,11 @@ use std::time::{Duration, Instant};
 
 use rocksdb::IteratorMode;
 
+use super::RowWrite;
 use crate::database::Family;
 use crate::database::event_blocks::BLOCKS_VERSION;
 use crate::database::keys::{applied_key, numbered, prefix, user_prefix};
+use crate::database::state_batches::EARLY_EVENTS_VERSION;
 use crate::replica::snapshot::read_rows;
 use crate::storage::{StateWrites, Storage, StorageOptions};
 use crate::versions::{READ, Versions};
@@ -33,8 +35,10 @@ fn rows_in(storage: &Storage, column: Family) -> usize {
 }
 
 /// The state that a group must have, with a seeded source of changes.
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Model {
+    /// Few changes keep the rows from being deferred.
+    is_calm: bool,
     random: u64,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     events: BTreeMap<u64, Vec<u8>>,
@@ -58,6 +62,7 @@ impl Model {
         let (value, offset) = (self.value(), self.below(self.next - self.first + 1));
         let offset = self.first + offset;
         match self.below(20) {
+            5 | 7 | 8 if self.is_calm && self.below(20) > 0 => {}
             0..4 => {
                 writes.put(&key, &value);
                 self.rows.insert(key, value);
@@ -103,6 +108,23 @@ impl Model {
         assert!(read == self.rows, "{:?}", read.keys());
     }
 
+    fn check_some_rows(&mut self, storage: &Storage) {
+        let (from, to) = (vec![self.below(6) as u8], vec![6 + self.below(7) as u8]);
+        let (is_reverse, max) = (self.below(2) == 0, 1 + self.below(8) as usize);
+        let (reader, mut read) = (storage.reader("g"), Vec::new());
+        assert!(reader.get(&from).as_ref() == self.rows.get(&from));
+        reader.scan_range(&from..&to, is_reverse, &mut |key, value| {
+            read.push((key.to_vec(), value.to_vec()));
+            read.len() < max
+        });
+        let mut expected = Vec::from_iter(self.rows.range(from..to));
+        if is_reverse {
+            expected.reverse();
+        }
+        let read = read.iter().map(|(key, value)| (key, value));
+        assert!(read.eq(expected.into_iter().take(max)));
+    }
+
     /// Snapshots, backups and fingerprints get these rows.
     fn check_moment(&self, storage: &Storage) {
         let mut read = Vec::new();
@@ -130,6 +152,7 @@ fn readers_get_all_changes_whenever_these_are_written() {
         let mut storage = open(&folder);
         let mut model = Model {
             random: seed,
+            is_calm: seed % 2 == 0,
             ..Model::default()
         };
         for neighbour in ["f", "g0"] {
@@ -138,6 +161,9 @@ fn readers_get_all_changes_whenever_these_are_written() {
         for batch in 0..300 {
             if batch == 10 * seed {
                 storage.versions().raise(BLOCKS_VERSION).expect("noted");
+            }
+            if batch == 20 * seed {
+                (storage.versions().raise(EARLY_EVENTS_VERSION)).expect("noted");
             }
             change(&storage, "g", |writes| {
                 (0..model.below(12)).for_each(|_| model.step(writes));
@@ -150,6 +176,7 @@ fn readers_get_all_changes_whenever_these_are_written() {
                 1..4 => model.check_moment(&storage),
                 4..8 => model.check_rows(&storage),
                 8..24 => model.check_events(&storage),
+                24..40 => model.check_some_rows(&storage),
                 _ => {}
             }
         }
@@ -234,4 +261,102 @@ fn a_deleted_group_gets_none_of_its_last_changes_back() {
     storage.flush_states().expect("flushed");
     assert!(!storage.has_group("g").expect("readable"));
     assert_eq!(rows_in(&storage, Family::Events), 0);
+}
+
+fn open_deferring(folder: &tempfile::TempDir) -> Storage {
+    let storage = open(folder);
+    (storage.versions().raise(EARLY_EVENTS_VERSION)).expect("noted");
+    storage
+}
+
+/// Changes a row as a fix does, and does the work of the thread.
+fn apply_fix(storage: &Storage, offset: u64, key: &[u8], value: &[u8]) {
+    change(storage, "g", |writes| {
+        writes.put(key, value);
+        writes.append_event(offset, b"position");
+    });
+    storage.inner.write_all(RowWrite::WhenDue).expect("taken");
+}
+
+/// Closes the store as if it had crashed right after RocksDB had flushed its memory tables.
+fn crash(storage: Storage) {
+    let group = storage.inner.collected.of("g");
+    let turn = group.turn.lock();
+    group.waiting.lock().failure = Some("crashed".to_owned());
+    drop(turn);
+    drop(storage);
+}
+
+#[test]
+fn after_a_crash_the_rows_and_the_events_are_those_of_one_entry() {
+    let mut lost_batches = 0;
+    for seed in 0..4 {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut storage = open_deferring(&folder);
+        let mut states = vec![Model::default()];
+        for batch in 0..150 {
+            let mut model = states.last().expect("a state").clone();
+            (model.random, model.is_calm) = (1000 * seed + batch, true);
+            let number = vec![states.len() as u8];
+            change(&storage, "g", |writes| {
+                (0..model.below(12)).for_each(|_| model.step(writes));
+                writes.put(b"number", &number);
+            });
+            model.rows.insert(b"number".to_vec(), number);
+            model.check_some_rows(&storage);
+            states.push(model);
+            if batch == 0 {
+                storage.write_collected("g").expect("written");
+            } else if batch % 25 == 24 {
+                crash(storage);
+                storage = open(&folder);
+                let kept = usize::from(storage.reader("g").get(b"number").expect("a row")[0]);
+                lost_batches += states.split_off(kept + 1).len();
+                states[kept].check_moment(&storage);
+            }
+        }
+    }
+    assert!(lost_batches > 100, "only {lost_batches} were deferred");
+}
+
+#[test]
+fn readers_of_rows_events_and_applied_indexes_leave_the_rows_deferred() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open_deferring(&folder);
+    let reader = storage.reader("g");
+    for offset in 0..5 {
+        apply_fix(&storage, offset, b"van", &[offset as u8]);
+        assert_eq!(reader.get(b"van"), Some(vec![offset as u8]));
+        assert_eq!(reader.events(offset, 9).expect("readable").len(), 1);
+        assert!(reader.lacking_sections().is_empty());
+        let (_, applied) = storage.inner.applied_moment().expect("readable");
+        assert_eq!(applied[&prefix("g")], b"applied");
+    }
+    assert_eq!(rows_in(&storage, Family::State), 0);
+    storage.flush_states().expect("flushed");
+    assert_eq!(rows_in(&storage, Family::State), 2);
+    assert_eq!(rows_in(&storage, Family::Events), 5);
+    assert_eq!(storage.inner.collected.bytes(), 0);
+}
+
+#[test]
+fn no_row_is_deferred_while_the_release_before_can_open_the_store() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    (storage.versions().raise(EARLY_EVENTS_VERSION - 1)).expect("noted");
+    apply_fix(&storage, 0, b"van", b"state");
+    assert_eq!(rows_in(&storage, Family::State), 2);
+    assert_eq!(rows_in(&storage, Family::Events), 1);
+}
+
+#[test]
+fn the_memory_of_deferred_rows_is_limited() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (storage, value) = (open_deferring(&folder), vec![1; 1 << 20]);
+    let collected = &storage.inner.collected;
+    for offset in 0..20 {
+        apply_fix(&storage, offset, &[offset as u8], &value);
+        assert!(collected.bytes() <= collected.deferred_bytes_max + 2 * value.len());
+    }
+    assert_eq!(collected.bytes(), 0, "no row has repeated");
 }

@@ -49,8 +49,8 @@ pub(crate) fn produce(
     group: &str,
     pieces: &mpsc::Sender<Piece>,
 ) -> io::Result<()> {
-    storage.write_collected(group)?;
-    let snapshot = storage.inner.db.snapshot();
+    let store = &storage.inner;
+    let snapshot = store.moment_of(&store.collected.of(group))?;
     let applied = read_applied(storage, &snapshot, group)?;
     if pieces.blocking_send(Piece::Begin(applied)).is_err() {
         return Ok(());

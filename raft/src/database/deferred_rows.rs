@@ -1,0 +1,175 @@
+//! The newest rows of a group's state, which RocksDB gets about once a minute.
+//!
+//! `collected ─► **deferred rows** ─► RocksDB`. Each fix replaces the rows of its device. RocksDB
+//! would insert each version into its memory table, and write most of them to disk. Here a new
+//! version takes the place of the last one.
+//!
+//! All rows of the group are deferred together with its applied index. So RocksDB always has the
+//! state after one entry, from which the log continues after a crash.
+
+use std::collections::BTreeSet;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ahash::HashMap;
+
+use super::changes::ChangedRow;
+use crate::random::random;
+
+/// Longest time for which a row is deferred. A start after a crash applies these entries again.
+const DEFERRAL_MAX: Duration = Duration::from_secs(60);
+/// Each deferral is shorter by up to so much, so that the replicas do not write at the same time.
+const DEFERRAL_SPREAD_MS: u64 = 15_000;
+/// A group defers nothing for this long if its rows have filled the memory before they repeated.
+const PAUSE: Duration = Duration::from_secs(600);
+/// The memory of a row beside its key and its value.
+const ROW_OVERHEAD_BYTES: usize = 128;
+/// A value grows in these steps, because the row of a device grows a little with each fix.
+const VALUE_STEP_BYTES: usize = 128;
+/// Writing a row costs about as much as so many copies of it for readers.
+const COPIES_PER_WRITE: usize = 16;
+
+/// A key, and its value or `None` if the row is deleted.
+pub(super) type CopiedRow = (Arc<[u8]>, Option<Vec<u8>>);
+
+/// See the module. Keys are without the prefix of the group.
+#[derive(Default)]
+pub(super) struct DeferredRows {
+    values: HashMap<Arc<[u8]>, Option<Vec<u8>>>,
+    /// The keys of `values`. A row that is only replaced needs no search in this tree.
+    keys: BTreeSet<Arc<[u8]>>,
+    bytes: usize,
+    /// The versions that RocksDB will never get.
+    replaced: usize,
+    /// The rows that readers of ranges have copied.
+    copied: usize,
+    due: Option<Instant>,
+    paused_until: Option<Instant>,
+    /// The events below this offset are deleted together with the write of the rows.
+    pub(super) purged_below: u64,
+}
+
+impl DeferredRows {
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// The memory that the rows take.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether the rows may stay, and take further ones.
+    pub(super) fn may_wait(&self, now: Instant) -> bool {
+        self.paused_until.is_none_or(|until| until <= now)
+            && self.due.is_none_or(|due| now < due)
+            && self.copied <= COPIES_PER_WRITE * self.values.len()
+    }
+
+    /// Notes that the rows must be written early, because there is no memory for more.
+    pub(super) fn note_full(&mut self, now: Instant) {
+        if self.replaced < self.values.len() {
+            self.paused_until = Some(now + PAUSE);
+        }
+    }
+
+    pub(super) fn extend<'a>(&mut self, rows: impl Iterator<Item = ChangedRow<'a>>, now: Instant) {
+        self.due.get_or_insert_with(|| {
+            now + DEFERRAL_MAX - Duration::from_millis(random() % DEFERRAL_SPREAD_MS)
+        });
+        rows.for_each(|(key, value)| self.set(key, value));
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let Some(known) = self.values.get_mut(key) else {
+            self.bytes += key.len() + value.map_or(0, <[u8]>::len) + ROW_OVERHEAD_BYTES;
+            let key = Arc::<[u8]>::from(key);
+            self.keys.insert(Arc::clone(&key));
+            self.values.insert(key, value.map(<[u8]>::to_vec));
+            return;
+        };
+        self.replaced += 1;
+        self.bytes -= known.as_ref().map_or(0, Vec::capacity);
+        *known = value.map(|value| {
+            let reused = known.take().filter(|old| old.capacity() >= value.len());
+            let grown = || Vec::with_capacity(value.len().next_multiple_of(VALUE_STEP_BYTES));
+            let mut buffer = reused.unwrap_or_else(grown);
+            value.clone_into(&mut buffer);
+            buffer
+        });
+        self.bytes += known.as_ref().map_or(0, Vec::capacity);
+    }
+
+    /// `None` if the row in RocksDB is current, and `Some(None)` if the row is deleted.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        self.values.get(key).map(Option::as_deref)
+    }
+
+    /// Copies the rows in a range that is not empty, in the order of their keys.
+    pub(super) fn copy(&mut self, keys: Range<&[u8]>) -> Vec<CopiedRow> {
+        let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
+        let keys = self.keys.range::<[u8], _>(bounds);
+        let rows = Vec::from_iter(keys.map(|key| (Arc::clone(key), self.values[key].clone())));
+        self.copied += rows.len();
+        rows
+    }
+
+    /// All rows, in the order of their keys.
+    pub(super) fn iter(&self) -> impl Iterator<Item = ChangedRow<'_>> {
+        (self.keys.iter()).map(|key| (&**key, self.values[key].as_deref()))
+    }
+
+    /// Frees the rows.
+    pub(super) fn clear(&mut self) {
+        *self = DeferredRows {
+            paused_until: self.paused_until,
+            ..DeferredRows::default()
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows_with(keys: &[&[u8]], now: Instant) -> DeferredRows {
+        let mut rows = DeferredRows::default();
+        rows.extend(keys.iter().map(|key| (*key, Some(&[7; 1000][..]))), now);
+        rows
+    }
+
+    #[test]
+    fn later_versions_take_no_memory_and_do_not_delay_the_write() {
+        let begun = Instant::now();
+        let mut rows = rows_with(&[b"a"], begun);
+        let (bytes, later) = (rows.bytes(), begun + DEFERRAL_MAX / 2);
+        rows.extend([(&b"a"[..], Some(&[8; 990][..]))].into_iter(), later);
+        assert_eq!(rows.bytes(), bytes);
+        assert!(rows.may_wait(later));
+        assert!(!rows.may_wait(begun + DEFERRAL_MAX));
+    }
+
+    #[test]
+    fn only_rows_that_fill_the_memory_without_repeating_cause_a_pause() {
+        let now = Instant::now();
+        for (second, goes_on) in [(b"a", true), (b"b", false)] {
+            let mut rows = rows_with(&[b"a", second], now);
+            rows.note_full(now);
+            rows.clear();
+            assert_eq!(rows.may_wait(now), goes_on);
+            assert!(rows.may_wait(now + PAUSE));
+        }
+    }
+
+    #[test]
+    fn rows_are_written_when_their_copies_have_cost_more_than_that() {
+        let now = Instant::now();
+        let mut rows = rows_with(&[b"a", b"b"], now);
+        for _ in 0..=COPIES_PER_WRITE {
+            assert!(rows.may_wait(now));
+            assert_eq!(rows.copy(b"a"..b"c").len(), 2);
+        }
+        assert!(!rows.may_wait(now));
+    }
+}
