@@ -173,6 +173,17 @@ impl Storage {
     /// Flushes all states, each with its applied index.
     pub(crate) fn flush_states(&self) -> std::io::Result<()> {
         self.inner.write_all_collected()?;
+        self.flush_tables()
+    }
+
+    /// Flushes the state of `group`. Other groups keep their deferred rows.
+    pub(crate) fn flush_state_of(&self, group: &str) -> std::io::Result<()> {
+        let store = &self.inner;
+        store.write_for_flush_of(&store.collected.of(group))?;
+        self.flush_tables()
+    }
+
+    fn flush_tables(&self) -> std::io::Result<()> {
         // A state on disk must not be ahead of the vote under which it was applied.
         if !self.fsync {
             self.inner.flush_log_files()?;

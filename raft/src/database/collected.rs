@@ -43,6 +43,8 @@ const DEFERRED_BYTES_MAX: u64 = 192 << 20;
 pub(super) enum RowWrite {
     Now,
     WhenDue,
+    /// As late as the changes allow. A reader leaves the long write of due rows to the thread.
+    Later,
 }
 
 /// By the key prefix of a group, the record of its applied index.
@@ -137,13 +139,24 @@ impl CollectedChanges {
     }
 
     /// Whether a group may keep its deferred rows, and defer further ones.
-    fn may_defer(&self, deferred: &mut DeferredRows) -> bool {
+    fn may_defer(&self, deferred: &mut DeferredRows, rows: RowWrite) -> bool {
         let now = Instant::now();
-        if self.deferred_bytes.load(Ordering::Relaxed) > self.deferred_bytes_max {
-            deferred.note_full(now);
-            return false;
+        match rows {
+            RowWrite::Now => false,
+            _ if deferred.is_paused(now) => false,
+            RowWrite::Later => true,
+            RowWrite::WhenDue if self.must_make_room(deferred) => {
+                deferred.note_full(now);
+                false
+            }
+            RowWrite::WhenDue => !deferred.is_due(now),
         }
-        deferred.may_wait(now)
+    }
+
+    /// Whether the memory for deferred rows is full, and a group has more than an equal share.
+    fn must_make_room(&self, deferred: &DeferredRows) -> bool {
+        self.deferred_bytes.load(Ordering::Relaxed) > self.deferred_bytes_max
+            && deferred.bytes() > self.deferred_bytes_max / self.groups.lock().len()
     }
 
     /// All groups, in the order in which they are locked.
@@ -202,7 +215,7 @@ impl Database {
             [waiting.lowest_event, waiting.lowest_in_writing]
         };
         match unwritten.into_iter().flatten().any(|lowest| lowest < end) {
-            true => self.take_turn(group, RowWrite::WhenDue).map(drop),
+            true => self.take_turn(group, RowWrite::Later).map(drop),
             false => Ok(()),
         }
     }
@@ -210,6 +223,12 @@ impl Database {
     /// Writes the changes of all groups, one group after the other.
     pub(crate) fn write_all_collected(&self) -> io::Result<()> {
         self.write_all(RowWrite::Now)
+    }
+
+    /// The same, except for the rows that other groups than `group` defer.
+    pub(crate) fn write_for_flush_of(&self, group: &GroupChanges) -> io::Result<()> {
+        self.write_collected(group)?;
+        self.write_all(RowWrite::Later)
     }
 
     fn write_all(&self, rows: RowWrite) -> io::Result<()> {
@@ -225,7 +244,7 @@ impl Database {
     /// The applied indexes of all groups at one moment: a snapshot of the store, and the deferred
     /// records that replace those in it.
     pub(crate) fn applied_moment(&self) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
-        self.common_moment(RowWrite::WhenDue)
+        self.common_moment(RowWrite::Later)
     }
 
     fn common_moment(&self, rows: RowWrite) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
@@ -319,7 +338,7 @@ impl Database {
         (batches, bytes): (Vec<BatchChanges>, usize),
         rows: RowWrite,
     ) -> io::Result<Vec<KeyRange>> {
-        let may_defer = rows == RowWrite::WhenDue && self.collected.may_defer(deferred);
+        let may_defer = self.collected.may_defer(deferred, rows);
         if batches.is_empty() && (may_defer || deferred.is_empty()) {
             return Ok(Vec::new());
         }

@@ -19,7 +19,7 @@ impl Database {
         group: &GroupChanges,
         key: &[u8],
     ) -> io::Result<Option<Vec<u8>>> {
-        if let Some(deferred) = self.take_turn(group, RowWrite::WhenDue)?.get(key) {
+        if let Some(deferred) = self.take_turn(group, RowWrite::Later)?.get(key) {
             return Ok(deferred.map(<[u8]>::to_vec));
         }
         let key = [&group.prefix, key].concat();
@@ -40,7 +40,7 @@ impl Database {
         options.set_iterate_lower_bound([&group.prefix[..], &keys.start].concat());
         options.set_iterate_upper_bound([&group.prefix[..], &keys.end].concat());
         let (mut deferred, mut stored) = {
-            let mut turn = self.take_turn(group, RowWrite::WhenDue)?;
+            let mut turn = self.take_turn(group, RowWrite::Later)?;
             let stored = self.db.raw_iterator_cf_opt(&column, options);
             (turn.copy(&keys.start[..]..&keys.end[..]), stored)
         };

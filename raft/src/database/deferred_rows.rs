@@ -60,11 +60,14 @@ impl DeferredRows {
         self.bytes
     }
 
-    /// Whether the rows may stay, and take further ones.
-    pub(super) fn may_wait(&self, now: Instant) -> bool {
-        self.paused_until.is_none_or(|until| until <= now)
-            && self.due.is_none_or(|due| now < due)
-            && self.copied <= COPIES_PER_WRITE * self.values.len()
+    /// Whether the rows should be written now.
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.due.is_some_and(|due| due <= now) || self.copied > COPIES_PER_WRITE * self.values.len()
+    }
+
+    /// Whether the group defers no rows: see [`PAUSE`].
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.is_some_and(|until| now < until)
     }
 
     /// Notes that the rows must be written early, because there is no memory for more.
@@ -146,19 +149,19 @@ mod tests {
         let (bytes, later) = (rows.bytes(), begun + DEFERRAL_MAX / 2);
         rows.extend([(&b"a"[..], Some(&[8; 990][..]))].into_iter(), later);
         assert_eq!(rows.bytes(), bytes);
-        assert!(rows.may_wait(later));
-        assert!(!rows.may_wait(begun + DEFERRAL_MAX));
+        assert!(!rows.is_due(later));
+        assert!(rows.is_due(begun + DEFERRAL_MAX));
     }
 
     #[test]
     fn only_rows_that_fill_the_memory_without_repeating_cause_a_pause() {
         let now = Instant::now();
-        for (second, goes_on) in [(b"a", true), (b"b", false)] {
+        for (second, is_paused) in [(b"a", false), (b"b", true)] {
             let mut rows = rows_with(&[b"a", second], now);
             rows.note_full(now);
             rows.clear();
-            assert_eq!(rows.may_wait(now), goes_on);
-            assert!(rows.may_wait(now + PAUSE));
+            assert_eq!(rows.is_paused(now), is_paused);
+            assert!(!rows.is_paused(now + PAUSE));
         }
     }
 
@@ -167,9 +170,9 @@ mod tests {
         let now = Instant::now();
         let mut rows = rows_with(&[b"a", b"b"], now);
         for _ in 0..=COPIES_PER_WRITE {
-            assert!(rows.may_wait(now));
+            assert!(!rows.is_due(now));
             assert_eq!(rows.copy(b"a"..b"c").len(), 2);
         }
-        assert!(!rows.may_wait(now));
+        assert!(rows.is_due(now));
     }
 }

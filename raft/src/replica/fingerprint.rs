@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 use crate::database::Family;
 use crate::database::keys::{COMPARISONS, USER, prefix};
 use crate::database::sections::{StateAt, user_key};
+use crate::long_work::in_place;
 use crate::replica::snapshot::read_rows;
 use crate::storage::{StateWrites, Storage};
 
@@ -98,7 +99,7 @@ impl Fingerprints {
         });
         match spawned {
             Ok(_) => {
-                let _fixed = is_fixed.recv();
+                let _fixed = in_place(|| is_fixed.recv());
             }
             Err(error) => self.set(index, FingerprintOf::Failed(error.to_string())),
         }

@@ -232,6 +232,7 @@ impl RaftStateMachine<Types> for Machine {
         self.log.note_flush(self.applied);
         Flusher {
             storage: self.storage.clone(),
+            group: self.group.clone(),
             meta,
         }
     }
@@ -310,6 +311,7 @@ pub(crate) fn read_applied(
 /// Makes the state durable, so that the log below it can be purged.
 pub(crate) struct Flusher {
     storage: Storage,
+    group: String,
     meta: SnapshotMetaOf<Types>,
 }
 
@@ -317,11 +319,11 @@ impl RaftSnapshotBuilder<Types> for Flusher {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
-        let storage = self.storage.clone();
+        let (storage, group) = (self.storage.clone(), self.group.clone());
         let flushed = tokio::task::spawn_blocking(move || {
             let waited = storage.space().wait_until_tables_fit();
             waited.map_err(io::Error::other)?;
-            io::Result::Ok(storage.flush_states())
+            io::Result::Ok(storage.flush_state_of(&group))
         });
         let flushed = flushed.await.map_err(io::Error::other)??;
         if let Err(error) = flushed {

@@ -320,7 +320,7 @@ fn after_a_crash_the_rows_and_the_events_are_those_of_one_entry() {
 }
 
 #[test]
-fn readers_of_rows_events_and_applied_indexes_leave_the_rows_deferred() {
+fn readers_and_the_flushes_of_other_groups_leave_the_rows_deferred() {
     let folder = tempfile::tempdir().expect("a folder");
     let storage = open_deferring(&folder);
     let reader = storage.reader("g");
@@ -332,8 +332,9 @@ fn readers_of_rows_events_and_applied_indexes_leave_the_rows_deferred() {
         let (_, applied) = storage.inner.applied_moment().expect("readable");
         assert_eq!(applied[&prefix("g")], b"applied");
     }
+    storage.flush_state_of("other").expect("flushed");
     assert_eq!(rows_in(&storage, Family::State), 0);
-    storage.flush_states().expect("flushed");
+    storage.flush_state_of("g").expect("flushed");
     assert_eq!(rows_in(&storage, Family::State), 2);
     assert_eq!(rows_in(&storage, Family::Events), 5);
     assert_eq!(storage.inner.collected.bytes(), 0);
@@ -350,13 +351,15 @@ fn no_row_is_deferred_while_the_release_before_can_open_the_store() {
 }
 
 #[test]
-fn the_memory_of_deferred_rows_is_limited() {
+fn the_group_that_fills_the_memory_for_deferred_rows_writes_its_own() {
     let folder = tempfile::tempdir().expect("a folder");
     let (storage, value) = (open_deferring(&folder), vec![1; 1 << 20]);
     let collected = &storage.inner.collected;
+    change(&storage, "a", |writes| writes.append_event(0, b"event"));
     for offset in 0..20 {
         apply_fix(&storage, offset, &[offset as u8], &value);
         assert!(collected.bytes() <= collected.deferred_bytes_max + 2 * value.len());
     }
-    assert_eq!(collected.bytes(), 0, "no row has repeated");
+    let is_written = |group| collected.of(group).turn.lock().is_empty();
+    assert_eq!([is_written("a"), is_written("g")], [false, true]);
 }

@@ -195,7 +195,7 @@ fn write_rows(
             .map_err(io::Error::other)?;
         inner.change_state(&inner.collected.of(group), |_| Ok(journal))?;
         if unflushed > UNFLUSHED_MAX {
-            storage.flush_states()?;
+            storage.flush_state_of(group)?;
             unflushed = 0;
         }
     }
