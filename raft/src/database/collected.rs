@@ -43,7 +43,7 @@ const DEFERRED_BYTES_MAX: u64 = 192 << 20;
 pub(super) enum RowWrite {
     Now,
     WhenDue,
-    /// As late as the changes allow. A reader leaves the long write of due rows to the thread.
+    /// Due rows stay deferred: a reader leaves their long write to the thread.
     Later,
 }
 

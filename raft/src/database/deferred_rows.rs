@@ -18,11 +18,11 @@ use super::changes::ChangedRow;
 use crate::random::random;
 
 /// Longest time for which a row is deferred. A start after a crash applies these entries again.
-const DEFERRAL_MAX: Duration = Duration::from_secs(60);
+const WRITE_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Each deferral is shorter by up to so much, so that the replicas do not write at the same time.
-const DEFERRAL_SPREAD_MS: u64 = 15_000;
+const WRITE_SPREAD_MS: u64 = 15_000;
 /// A group defers nothing for this long if its rows have filled the memory before they repeated.
-const PAUSE: Duration = Duration::from_secs(600);
+const RESUME_DELAY: Duration = Duration::from_secs(600);
 /// The memory of a row beside its key and its value.
 const ROW_OVERHEAD_BYTES: usize = 128;
 /// A value grows in these steps, because the row of a device grows a little with each fix.
@@ -65,7 +65,7 @@ impl DeferredRows {
         self.due.is_some_and(|due| due <= now) || self.copied > COPIES_PER_WRITE * self.values.len()
     }
 
-    /// Whether the group defers no rows: see [`PAUSE`].
+    /// Whether the group defers no rows: see [`RESUME_DELAY`].
     pub(super) fn is_paused(&self, now: Instant) -> bool {
         self.paused_until.is_some_and(|until| now < until)
     }
@@ -73,13 +73,13 @@ impl DeferredRows {
     /// Notes that the rows must be written early, because there is no memory for more.
     pub(super) fn note_full(&mut self, now: Instant) {
         if self.replaced < self.values.len() {
-            self.paused_until = Some(now + PAUSE);
+            self.paused_until = Some(now + RESUME_DELAY);
         }
     }
 
     pub(super) fn extend<'a>(&mut self, rows: impl Iterator<Item = ChangedRow<'a>>, now: Instant) {
         self.due.get_or_insert_with(|| {
-            now + DEFERRAL_MAX - Duration::from_millis(random() % DEFERRAL_SPREAD_MS)
+            now + WRITE_DELAY_MAX - Duration::from_millis(random() % WRITE_SPREAD_MS)
         });
         rows.for_each(|(key, value)| self.set(key, value));
     }
@@ -146,11 +146,11 @@ mod tests {
     fn later_versions_take_no_memory_and_do_not_delay_the_write() {
         let begun = Instant::now();
         let mut rows = rows_with(&[b"a"], begun);
-        let (bytes, later) = (rows.bytes(), begun + DEFERRAL_MAX / 2);
+        let (bytes, later) = (rows.bytes(), begun + WRITE_DELAY_MAX / 2);
         rows.extend([(&b"a"[..], Some(&[8; 990][..]))].into_iter(), later);
         assert_eq!(rows.bytes(), bytes);
         assert!(!rows.is_due(later));
-        assert!(rows.is_due(begun + DEFERRAL_MAX));
+        assert!(rows.is_due(begun + WRITE_DELAY_MAX));
     }
 
     #[test]
@@ -161,7 +161,7 @@ mod tests {
             rows.note_full(now);
             rows.clear();
             assert_eq!(rows.is_paused(now), is_paused);
-            assert!(!rows.is_paused(now + PAUSE));
+            assert!(!rows.is_paused(now + RESUME_DELAY));
         }
     }
 
