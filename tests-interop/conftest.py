@@ -90,6 +90,9 @@ class Broker:
     process: object = None
     # Another program than the one under test.
     program: str = ""
+    # Linux divides the processors among sessions first (sched(7), "autogroup"), and each browser
+    # has its own. A node under load would otherwise share one part with all other tests.
+    has_own_session: bool = False
 
     @property
     def ca(self):
@@ -104,7 +107,8 @@ class Broker:
         program = self.program or os.environ["MERIDIAN_BIN"]
         self.process = subprocess.Popen(
             [program, "serve", "-c", str(self.folder / "meridian.toml")],
-            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+            start_new_session=self.has_own_session)
 
     def wait_until_ready(self):
         deadline = time.monotonic() + 60

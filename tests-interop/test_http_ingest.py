@@ -16,7 +16,7 @@ def ingest(tmp_path_factory):
     """Yields a broker, and the address of its listener for devices."""
     folder = tmp_path_factory.mktemp("ingest")
     make_certificates(folder)
-    broker = Broker(folder, *(free_port() for _ in range(5)))
+    broker = Broker(folder, *(free_port() for _ in range(5)), has_own_session=True)
     port = free_port()
     (folder / "meridian.toml").write_text(f"""
 [node]
@@ -108,7 +108,7 @@ def test_each_fix_of_hundreds_of_connections_is_answered_and_counted_once(
     done = subprocess.run(
         ["h2load", *version, "-n", "6000", "-c", "300", "-m", "5", "-d", str(fix), "-i", str(urls),
          "-H", "content-type: application/json"],
-        check=True, capture_output=True, text=True, timeout=300)
+        check=True, capture_output=True, text=True, timeout=300, start_new_session=True)
     codes = re.search(r"^status codes: (.*)$", done.stdout, re.MULTILINE)
     assert codes and codes[1] == "6000 2xx, 0 3xx, 0 4xx, 0 5xx", done.stdout
     assert results(broker) - before == {"reported": 20, "duplicate": 5980}
