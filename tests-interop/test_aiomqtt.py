@@ -8,7 +8,7 @@ import pytest
 from conftest import run_async
 
 VERSIONS = {"3.1.1": aiomqtt.ProtocolVersion.V311, "5.0": aiomqtt.ProtocolVersion.V5}
-WAIT = 60
+WAIT = 10
 
 
 def client(broker, name, version, **more):

@@ -14,7 +14,7 @@ from paho_loop import stop_loop
 
 VERSIONS = {"3.1.1": mqtt.MQTTv311, "5.0": mqtt.MQTTv5}
 TRANSPORTS = ["tcp", "tls", "ws", "wss"]
-WAIT = 60
+WAIT = 10
 
 
 class Peer:
