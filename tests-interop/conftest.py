@@ -92,7 +92,7 @@ class Broker:
     program: str = ""
     # Linux divides the processors among sessions first (sched(7), "autogroup"), and each browser
     # has its own. A node under load would otherwise share one part with all other tests.
-    has_own_session: bool = False
+    has_own_cpu_share: bool = False
 
     @property
     def ca(self):
@@ -108,7 +108,7 @@ class Broker:
         self.process = subprocess.Popen(
             [program, "serve", "-c", str(self.folder / "meridian.toml")],
             stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            start_new_session=self.has_own_session)
+            start_new_session=self.has_own_cpu_share)
 
     def wait_until_ready(self):
         deadline = time.monotonic() + 60

@@ -16,7 +16,7 @@ def ingest(tmp_path_factory):
     """Yields a broker, and the address of its listener for devices."""
     folder = tmp_path_factory.mktemp("ingest")
     make_certificates(folder)
-    broker = Broker(folder, *(free_port() for _ in range(5)), has_own_session=True)
+    broker = Broker(folder, *(free_port() for _ in range(5)), has_own_cpu_share=True)
     port = free_port()
     (folder / "meridian.toml").write_text(f"""
 [node]
