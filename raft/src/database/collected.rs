@@ -22,6 +22,7 @@ use super::deferred_rows::DeferredRows;
 use super::keys::{APPLIED, prefix};
 use super::reclaim::{KeyRange, reclaim};
 use super::sections::StateAt;
+use super::write_pace::WritePace;
 use crate::long_work::{in_place, long_work};
 
 /// Longest time for which a batch waits for the thread.
@@ -43,6 +44,8 @@ const DEFERRED_BYTES_MAX: u64 = 192 << 20;
 pub(super) enum RowWrite {
     Now,
     WhenDue,
+    /// The same with pauses, while no other thread waits.
+    PacedWhenDue,
     /// Due rows stay deferred: a reader leaves their long write to the thread.
     Later,
 }
@@ -71,12 +74,21 @@ pub(crate) struct GroupChanges {
     waiting: Mutex<Waiting>,
     /// Held during a write, so that changes reach RocksDB in their order. Locked before `waiting`.
     turn: Mutex<DeferredRows>,
+    /// The threads that wait for `turn`.
+    turn_waiters: AtomicUsize,
 }
 
 impl GroupChanges {
     /// The events below this offset are purged, although RocksDB may still have them.
     pub(crate) fn purged_below(&self) -> u64 {
         self.waiting.lock().purged_below
+    }
+
+    fn lock_turn(&self) -> MutexGuard<'_, DeferredRows> {
+        self.turn_waiters.fetch_add(1, Ordering::Relaxed);
+        let turn = self.turn.lock();
+        self.turn_waiters.fetch_sub(1, Ordering::Relaxed);
+        turn
     }
 }
 
@@ -128,6 +140,7 @@ impl CollectedChanges {
             is_replacing: watch::Sender::new(false),
             waiting: Mutex::default(),
             turn: Mutex::default(),
+            turn_waiters: AtomicUsize::new(0),
         });
         groups.insert(group.to_owned(), Arc::clone(&new));
         new
@@ -145,11 +158,11 @@ impl CollectedChanges {
             RowWrite::Now => false,
             _ if deferred.is_paused(now) => false,
             RowWrite::Later => true,
-            RowWrite::WhenDue if self.must_make_room(deferred) => {
+            _ if self.must_make_room(deferred) => {
                 deferred.note_full(now);
                 false
             }
-            RowWrite::WhenDue => !deferred.is_due(now),
+            RowWrite::WhenDue | RowWrite::PacedWhenDue => !deferred.is_due(now),
         }
     }
 
@@ -157,6 +170,12 @@ impl CollectedChanges {
     fn must_make_room(&self, deferred: &DeferredRows) -> bool {
         self.deferred_bytes.load(Ordering::Relaxed) > self.deferred_bytes_max
             && deferred.bytes() > self.deferred_bytes_max / self.groups.lock().len()
+    }
+
+    /// Whether a pause in the write of `group` delays neither a reader nor `apply`.
+    fn has_time_for(&self, group: &GroupChanges) -> bool {
+        group.turn_waiters.load(Ordering::Relaxed) == 0
+            && self.bytes.load(Ordering::Relaxed) < COLLECTED_BYTES_MAX / 2
     }
 
     /// All groups, in the order in which they are locked.
@@ -186,7 +205,7 @@ impl Database {
             (before, waiting.bytes)
         };
         if frees {
-            let write = || self.write_waiting(group, &mut group.turn.lock(), RowWrite::Now);
+            let write = || self.write_waiting(group, &mut group.lock_turn(), RowWrite::Now);
             let deleted = in_place(write)?;
             if !deleted.is_empty() {
                 reclaim(self, deleted);
@@ -251,7 +270,7 @@ impl Database {
         // Readers of all groups wait for the second round, so most is written before.
         self.write_all(rows)?;
         let groups = self.collected.all();
-        let mut turns: Vec<_> = groups.iter().map(|group| group.turn.lock()).collect();
+        let mut turns: Vec<_> = groups.iter().map(|group| group.lock_turn()).collect();
         let mut waiting: Vec<_> = groups.iter().map(|group| group.waiting.lock()).collect();
         waiting.iter().try_for_each(|waiting| waiting.check())?;
         let taken: Vec<_> = waiting.iter_mut().map(|waiting| waiting.take()).collect();
@@ -301,7 +320,8 @@ impl Database {
             moment,
             prefix,
         })?;
-        (self.write_batches(prefix, &mut turn, vec![changes])).map(drop)
+        let pace = &mut WritePace::full_speed();
+        (self.write_batches(prefix, &mut turn, vec![changes], pace)).map(drop)
     }
 
     /// Takes the waiting changes of `group`. RocksDB and the returned rows then have its state, and
@@ -312,7 +332,7 @@ impl Database {
         rows: RowWrite,
     ) -> io::Result<MutexGuard<'a, DeferredRows>> {
         let free = group.turn.try_lock();
-        let mut turn = free.unwrap_or_else(|| in_place(|| group.turn.lock()));
+        let mut turn = free.unwrap_or_else(|| in_place(|| group.lock_turn()));
         self.write_waiting(group, &mut turn, rows)?;
         Ok(turn)
     }
@@ -343,10 +363,15 @@ impl Database {
             return Ok(Vec::new());
         }
         let (prefix, before) = (&group.prefix[..], deferred.bytes());
+        let is_paced = rows == RowWrite::PacedWhenDue && !deferred.is_empty();
+        let may_pause = || is_paced && self.collected.has_time_for(group);
+        let pace = &mut WritePace::new(&may_pause);
         let written = long_work(bytes, || {
             match may_defer && self.defer_rows(prefix, deferred, &batches)? {
                 true => Ok(Vec::new()),
-                false => long_work(before, || self.write_batches(prefix, deferred, batches)),
+                false => long_work(before, || {
+                    self.write_batches(prefix, deferred, batches, pace)
+                }),
             }
         });
         let grown = deferred.bytes().wrapping_sub(before);
@@ -384,7 +409,7 @@ impl StateWriter {
                 let is_last = is_last == Err(RecvTimeoutError::Disconnected);
                 let rows = match is_last {
                     true => RowWrite::Now,
-                    false => RowWrite::WhenDue,
+                    false => RowWrite::PacedWhenDue,
                 };
                 // The store has reported its failure, and each later write returns it.
                 if written.write_all(rows).is_err() || is_last {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use ahash::HashMap;
 
 use super::changes::ChangedRow;
+use super::write_pace::WritePace;
 use crate::random::random;
 
 /// Longest time for which a row is deferred. A start after a crash applies these entries again.
@@ -124,7 +125,11 @@ impl DeferredRows {
     }
 
     /// Frees the rows.
-    pub(super) fn clear(&mut self) {
+    pub(super) fn clear(&mut self, pace: &mut WritePace<'_>) {
+        for key in std::mem::take(&mut self.keys) {
+            self.values.remove(&key);
+            pace.count_row();
+        }
         *self = DeferredRows {
             paused_until: self.paused_until,
             ..DeferredRows::default()
@@ -159,7 +164,7 @@ mod tests {
         for (second, is_paused) in [(b"a", false), (b"b", true)] {
             let mut rows = rows_with(&[b"a", second], now);
             rows.note_full(now);
-            rows.clear();
+            rows.clear(&mut WritePace::full_speed());
             assert_eq!(rows.is_paused(now), is_paused);
             assert!(!rows.is_paused(now + RESUME_DELAY));
         }

@@ -16,6 +16,7 @@ use super::deferred_rows::DeferredRows;
 use super::event_blocks::{BLOCKS_VERSION, EventRows};
 use super::keys::{EARLY_EVENTS, numbered};
 use super::reclaim::KeyRange;
+use super::write_pace::WritePace;
 use super::{Database, Family};
 
 /// The first version of the data that may have early events.
@@ -66,10 +67,11 @@ impl Database {
         prefix: &[u8],
         deferred: &mut DeferredRows,
         batches: Vec<BatchChanges>,
+        pace: &mut WritePace<'_>,
     ) -> io::Result<Vec<KeyRange>> {
-        let mut net = NetChanges::of(deferred.iter(), &batches);
+        let mut net = NetChanges::of(deferred.iter().inspect(|_| pace.count_row()), &batches);
         net.events.purged_below = net.events.purged_below.max(deferred.purged_below);
-        let (mut batch, deleted) = self.batch_of(prefix, &net)?;
+        let (mut batch, deleted) = self.batch_of(prefix, &net, pace)?;
         if !deferred.is_empty() {
             let mark = [EARLY_EVENTS, prefix].concat();
             batch.delete_cf(&self.column(Family::Events), mark);
@@ -80,7 +82,7 @@ impl Database {
         // The memory table makes one more copy of a large import, and can use this memory for it.
         drop(net);
         drop(batches);
-        deferred.clear();
+        deferred.clear(pace);
         let written = self.write_state(batch, &held, has_detached);
         written.map(|()| deleted).map_err(io::Error::other)
     }
@@ -90,6 +92,7 @@ impl Database {
         &self,
         prefix: &[u8],
         net: &NetChanges<'_>,
+        pace: &mut WritePace<'_>,
     ) -> io::Result<(WriteBatch, Vec<KeyRange>)> {
         let state = self.column(Family::State);
         let mut batch = WriteBatch::with_capacity_bytes(
@@ -110,6 +113,7 @@ impl Database {
                 Some(value) => batch.put_cf(&state, &key, value),
                 None => batch.delete_cf(&state, &key),
             }
+            pace.count_row();
         }
         self.extend_journals(prefix, net, &mut batch)?;
         let (purged_below, records) = (net.events.purged_below, &net.events.records);

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rocksdb::IteratorMode;
@@ -362,4 +363,54 @@ fn the_group_that_fills_the_memory_for_deferred_rows_writes_its_own() {
     }
     let is_written = |group| collected.of(group).turn.lock().is_empty();
     assert_eq!([is_written("a"), is_written("g")], [false, true]);
+}
+
+/// Copies the deferred rows of `g` until they are due, as readers do.
+fn make_due(storage: &Storage) {
+    let group = storage.inner.collected.of("g");
+    let mut rows = group.turn.lock();
+    assert!(!rows.is_empty());
+    while !rows.is_due(Instant::now()) {
+        assert!(!rows.copy(&[0][..]..&[u8::MAX][..]).is_empty());
+    }
+}
+
+#[test]
+fn the_thread_writes_all_due_rows() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open_deferring(&folder);
+    apply_fix(&storage, 0, b"van", b"state");
+    change(&storage, "g", |writes| {
+        (0..2000_u16).for_each(|key| writes.put(&key.to_be_bytes(), b"state"));
+    });
+    storage.inner.write_all(RowWrite::Later).expect("taken");
+    assert_eq!(rows_in(&storage, Family::State), 0);
+    make_due(&storage);
+    let begun = Instant::now();
+    while storage.inner.collected.bytes() > 0 {
+        assert!(begun.elapsed() < Duration::from_secs(30), "they stay");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(rows_in(&storage, Family::State), 2002);
+}
+
+#[test]
+fn a_write_makes_no_pause_while_a_reader_waits_or_changes_pile_up() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open_deferring(&folder);
+    // The thread of the store does not know this group, and so never waits for it.
+    let collected = super::CollectedChanges::new(None);
+    let group = collected.of("g");
+    std::thread::scope(|threads| {
+        let (_turn, begun) = (group.lock_turn(), Instant::now());
+        assert!(collected.has_time_for(&group));
+        threads.spawn(|| storage.inner.current_row(&group, b"van").expect("readable"));
+        while collected.has_time_for(&group) {
+            assert!(begun.elapsed() < Duration::from_secs(30), "it pauses");
+            std::thread::yield_now();
+        }
+    });
+    assert!(collected.has_time_for(&group));
+    (collected.bytes).store(super::COLLECTED_BYTES_MAX / 2, Ordering::Relaxed);
+    assert!(!collected.has_time_for(&group));
 }
