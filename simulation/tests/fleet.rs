@@ -1,5 +1,7 @@
 //! A fleet: many devices that each send seldom, at their own pace.
 
+mod ticks;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -95,20 +97,7 @@ impl Fleet {
         call(&self.environment.cluster.sim, CLIENTS, async move {
             let opened = Client::open(&environment, node, connect_packet("van", true, 0, None));
             let (mut client, _) = opened.await.expect("the node serves");
-            let now = environment.cluster.sim.now();
-            let ts = EPOCH_MS + (now / MS) as i64;
-            let fix = format!(r#"{{"ts":{ts},"lat":50,"lon":25}}"#);
-            let (topic, id) = ("gps/eu/van/position", PacketId::new(1));
-            client.send(&publish_packet(
-                topic,
-                &fix,
-                QoS::AtLeastOnce,
-                false,
-                id,
-                false,
-            ));
-            let answer = client.receive(now + SECOND).await;
-            assert!(matches!(answer, Received::Packet(Packet::PubAck(_))));
+            publish_position(&mut client, environment.cluster.sim.now(), 0).await;
             client
         })
     }
@@ -160,6 +149,18 @@ impl Fleet {
     }
 }
 
+/// Sends a position of the device `van`, so many steps from its first one, and awaits the PUBACK.
+async fn publish_position(client: &mut Client, now: Nanos, steps: u8) {
+    let ts = EPOCH_MS + (now / MS) as i64 + 1000 * i64::from(steps);
+    let lat = 50.0 + f64::from(steps) / 2000.0;
+    let fix = format!(r#"{{"ts":{ts},"lat":{lat},"lon":25}}"#);
+    let (topic, id) = ("gps/eu/van/position", PacketId::new(1));
+    let publish = publish_packet(topic, &fix, QoS::AtLeastOnce, false, id, false);
+    client.send(&publish);
+    let answer = client.receive(now + SECOND).await;
+    assert!(matches!(answer, Received::Packet(Packet::PubAck(_))));
+}
+
 /// Sends moving positions at QoS 1, whether the earlier ones are acknowledged or not.
 async fn track(
     environment: Environment,
@@ -205,55 +206,6 @@ async fn track(
             (Received::Packet(_) | Received::Lost, _) => return seen.ended_connections += 1,
         }
     }
-}
-
-/// Runs 1,200 positions a second on three nodes. Returns the entries of one log in a second, and
-/// the longest delay of a PUBACK.
-fn entries_and_delay(wall_offsets_ms: [i64; 3]) -> (u64, Nanos) {
-    let sim = Sim::new(1);
-    let _guard = SimRuntime::enter(&sim);
-    for (node, wall_offset_ms) in THREE_NODES.iter().zip(wall_offsets_ms) {
-        let drift_ppm = 0;
-        sim.set_clock(
-            *node,
-            Clock {
-                drift_ppm,
-                wall_offset_ms,
-            },
-        );
-    }
-    let fleet = Fleet::start(&sim, 300, THREE_NODES, 250 * MS);
-    fleet.run(SECOND / 2);
-    let (before, _) = fleet.entries_and_terms();
-    let delays = fleet.run(SECOND);
-    let (after, _) = fleet.entries_and_terms();
-    fleet.end(SECOND);
-    (after - before, delays.into_iter().max().expect("a PUBACK"))
-}
-
-#[test]
-fn the_positions_of_all_nodes_share_one_entry_for_each_tick() {
-    let (entries, delay) = entries_and_delay([0; 3]);
-    assert!(entries <= 45, "{entries} entries");
-    assert!(delay <= 50 * MS, "{delay} ns");
-}
-
-#[test]
-fn nodes_whose_clocks_differ_write_more_entries_but_answer_as_soon() {
-    let (entries, delay) = entries_and_delay([0, 8, -8]);
-    assert!(entries <= 130, "{entries} entries");
-    assert!(delay <= 50 * MS, "{delay} ns");
-}
-
-#[test]
-fn a_few_devices_wait_for_no_tick() {
-    let sim = Sim::new(1);
-    let _guard = SimRuntime::enter(&sim);
-    let fleet = Fleet::start(&sim, 6, THREE_NODES, 250 * MS);
-    let delays = fleet.run(3 * SECOND);
-    let mean = delays.iter().sum::<Nanos>() / delays.len() as u64;
-    assert!(mean < 12 * MS, "{mean} ns");
-    fleet.end(SECOND);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use meridian_core::call::{
 };
 use meridian_core::router::{RoutedMessage, qos};
 use meridian_core::session::{PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery};
-use meridian_core::shards::{CommandRefusal, FixesItem};
+use meridian_core::shards::{CommandRefusal, FixesItem, PeerBatch};
 use meridian_core::tracking::Tracking;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::reason::ReasonCode;
@@ -128,7 +128,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
     Some(match request {
         Body::Append(append) => append_entry(groups, from, append).await,
         Body::Ask(ask) => v1::Ask::write_result(groups.shards.answer(ask).await.map_err(refusal)),
-        Body::Fixes(fixes) => judge_fixes(tracking, fixes).await,
+        Body::Fixes(fixes) => judge_fixes(tracking, from, fixes).await,
         Body::Change(entry) => {
             let changed = node.meta.change_here(entry).await;
             return reply_to_change(changed, node.meta.group().status().leader);
@@ -260,7 +260,7 @@ async fn read_index(groups: &LocalGroups, shard: &str) -> Result<u64, v1::Refusa
 }
 
 /// Judges fixes that another node has received, as the leader of their shard.
-async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
+async fn judge_fixes(tracking: &Tracking, from: NodeId, fixes: v1::Fixes) -> reply::Body {
     let Some(shard) = tracking.shards.named(&fixes.shard) else {
         return refuse("this node does not have the shard", None);
     };
@@ -288,7 +288,9 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
         };
         Some((item, None))
     });
-    let results = tracking.take_fixes(shard.index, items.collect()).await;
+    let is_regular = fixes.is_regular;
+    let (items, batch) = (items.collect(), PeerBatch { from, is_regular });
+    let results = tracking.take_fixes(shard.index, items, Some(batch)).await;
     let is_refused =
         |result: &Result<_, CommandRefusal>| *result == Err(CommandRefusal::Unavailable);
     let is_moved = |result: &Result<_, CommandRefusal>| *result == Err(CommandRefusal::Moved);

@@ -23,14 +23,14 @@ use tokio::sync::watch;
 
 use super::load::LoadCounter;
 use super::machine::ShardMachine;
+use super::peer_batches::PeerBatches;
+use super::proposal::ENTRY_TIMEOUT;
 use super::remote::Remote;
 use super::replica_use::ReplicaUse;
 use super::serving_lease::ServingLease;
 use super::ticks::Ticks;
 use crate::call::{Call, CallError, ReadIndexCall, call_node};
 
-/// Time in which a log that works commits an entry. After it, the outcome counts as unknown.
-pub(crate) const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for which a reader waits for its replica to catch up.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a leader checks that it still has a majority.
@@ -61,6 +61,7 @@ pub struct Leader {
     transport: Transport,
     serving: Arc<ServingLease>,
     pub(super) ticks: Arc<Ticks>,
+    pub(crate) peer_batches: Arc<PeerBatches>,
     watch: watch::Receiver<Option<NodeId>>,
     usage: Arc<ReplicaUse>,
     remote: Arc<Remote>,
@@ -88,6 +89,7 @@ impl Leader {
             transport,
             serving,
             ticks,
+            peer_batches: Arc::default(),
             usage,
             remote,
             entries: metrics::counter!("meridian_shard_entries_total"),

@@ -5,7 +5,8 @@
 //! - `pipeline` collects the commands of this node into entries. `leader` appends an entry here or
 //!   at the node that leads. `unapplied` answers the waiters of the commands after `apply`.
 //! - Commands wait for others to share an entry with: those of a fleet for `ticks`, and those of
-//!   clients that publish often for the shorter `rounds`. `overload` reports full queues.
+//!   clients that publish often for the shorter `rounds`. A leader also waits for late
+//!   `peer_batches`. `overload` reports full queues.
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
 //! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
@@ -34,6 +35,7 @@ mod open;
 mod outage;
 mod outline;
 mod overload;
+mod peer_batches;
 mod pipeline;
 mod progress;
 mod proposal;
@@ -74,7 +76,7 @@ pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, Redirect
 pub(crate) use held_ids::{HeldIds, WillIds};
 pub use homes::SessionPlace;
 pub use intake::{Gate, Intake};
-pub(crate) use leader::{ENTRY_TIMEOUT, Leader, Leading};
+pub(crate) use leader::{Leader, Leading};
 pub use load::{LoadCounter, LoadCounts};
 pub use machine::{EffectSink, MetaMachine, ShardMachine, StateSource, Store, decode_entry};
 use meridian_base::runtime;
@@ -86,7 +88,10 @@ pub use open::{Core, ShardContext};
 pub use outline::ShardOutline;
 pub use overload::run as run_overload_check;
 use parking_lot::{Mutex, RwLock};
+pub(crate) use peer_batches::BatchSizes;
+pub use peer_batches::PeerBatch;
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
+pub(crate) use proposal::ENTRY_TIMEOUT;
 pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
 use prost::Message as _;
 pub use questions::{Question, Questions, Respondent, Unanswered};

@@ -29,8 +29,8 @@ use meridian_shard::{NodeRun, log};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
-use super::leader::{AppendError, ENTRY_TIMEOUT, Leader};
-use super::proposal::Proposal;
+use super::leader::{AppendError, Leader};
+use super::proposal::{ENTRY_TIMEOUT, Proposal};
 use super::queue::Queued;
 use super::rounds::Rounds;
 use super::unapplied::Unapplied;

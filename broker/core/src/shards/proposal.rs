@@ -14,6 +14,8 @@ use super::retained_quota::Reserved;
 use crate::call::CallError;
 use crate::session::{ConnectionId, Mail, SessionHandle};
 
+/// Time in which a log that works commits an entry. After it, the outcome counts as unknown.
+pub(crate) const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which publishers get an error: that nothing was done, if their commands were not sent
 /// yet, or that the outcome is unknown. They then reconnect and send the messages again.
 pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(4);
@@ -65,6 +67,8 @@ pub enum Waiter {
         device: String,
         /// The connection of this node that sent them, if it waits for the outcome.
         publisher: Option<Publisher>,
+        /// They have come in a regular batch of another node: see `peer_batches.rs`.
+        is_regular: bool,
         done: oneshot::Sender<Result<Reply, CommandRefusal>>,
     },
     /// Devices whose `last seen` times are in the command.

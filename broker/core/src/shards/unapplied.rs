@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::answers;
-use super::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Waiter};
+use super::proposal::{CommandRefusal, ENTRY_TIMEOUT, PUBLISH_TIMEOUT, Waiter};
 use super::redirect::Redirects;
 
 /// A log that has applied nothing for this long counts as stalled.
-const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = ENTRY_TIMEOUT;
 /// For so long after an overload, a log without answers does not count as stalled. Full
 /// processors may stop it for seconds, and thousands of waiting clients would be refused at once.
 const OVERLOAD_WINDOW: Duration = Duration::from_secs(15);
@@ -258,6 +258,9 @@ mod tests {
         ]);
         unapplied.give_up_on_publishers();
         assert_eq!(refusals(&late, 1), (vec![], false), "it goes on");
+        unapplied.waiting.lock().answered = before(ENTRY_TIMEOUT / 2);
+        unapplied.give_up_on_publishers();
+        assert_eq!(refusals(&late, 1), (vec![], false), "an entry is slow");
         unapplied.waiting.lock().answered = before(STALL_TIMEOUT);
         unapplied.give_up_on_publishers();
         assert_eq!(refusals(&late, 1), (vec![], true), "it may be in the log");

@@ -27,8 +27,9 @@ use tokio::sync::oneshot;
 use super::Tracking;
 use crate::router::ShardIndex;
 use crate::shards::{
-    COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, Proposal, Publisher,
-    Queued, Redirected, SLOW_COMMAND_TIMEOUT, Shard, TickPhase, Waiter, gather,
+    BatchSizes, COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, PeerBatch,
+    Proposal, Publisher, Queued, Redirected, SLOW_COMMAND_TIMEOUT, Shard, TickPhase, Waiter,
+    gather,
 };
 
 /// Maximum number of publishes in one batch.
@@ -56,7 +57,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQueue) {
     let of = tracking.shards.get(shard);
     let mut waiting: VecDeque<Queued<Box<FixesPublish>>> = VecDeque::new();
-    let mut count_max = BATCH_MAX;
+    let (mut count_max, mut batch_sizes) = (BATCH_MAX, BatchSizes::default());
     loop {
         if waiting.is_empty() {
             waiting = receive(of, &mut queue, count_max).await.into();
@@ -74,10 +75,13 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
         let mut batch: Vec<Queued<Box<FixesPublish>>> = waiting.drain(..count).collect();
         let devices = batch.iter().map(|publish| publish.device.clone());
         let devices: Vec<String> = devices.collect();
+        let is_regular = batch_sizes.add(count)
+            && of.ticks.are_on()
+            && batch.iter().all(|publish| publish.waits_for_tick());
         let begun = runtime::now();
         let mut known = CommandRefusal::Unavailable;
         let results = loop {
-            match attempt(&tracking, of, &mut batch, known).await {
+            match attempt(&tracking, of, &mut batch, is_regular, known).await {
                 Ok(results) => break results,
                 // Once the leader may have accepted the batch, a later refusal does not prove that
                 // it has not.
@@ -141,6 +145,7 @@ async fn attempt(
     tracking: &Arc<Tracking>,
     shard: &Shard,
     batch: &mut Vec<Queued<Box<FixesPublish>>>,
+    is_regular: bool,
     known: CommandRefusal,
 ) -> Result<Vec<Result<QuietZone, CommandRefusal>>, CommandRefusal> {
     let leads = shard.leading.leads();
@@ -167,14 +172,14 @@ async fn attempt(
             (publish.item.clone(), publisher)
         };
         let items = batch.iter().map(with_publisher).collect();
-        return Ok(tracking.take_fixes(shard.index, items).await);
+        return Ok(tracking.take_fixes(shard.index, items, None).await);
     }
     let leader = shard.leader.node().filter(|leader| *leader != tracking.id);
     let leader = leader.ok_or(CommandRefusal::Unavailable)?;
     // The leader may have failed without an answer: a new leader is asked at once.
     let (results, applied_index) = tokio::select! {
         biased;
-        answer = ask(&tracking.transport, leader, shard, batch) => answer?,
+        answer = ask(&tracking.transport, leader, shard, batch, is_regular) => answer?,
         () = shard.leader.changed() => return Err(CommandRefusal::Unknown),
     };
     // Fixes that this node acknowledges must be readable on this node.
@@ -187,6 +192,7 @@ async fn ask(
     leader: NodeId,
     shard: &Shard,
     batch: &[Queued<Box<FixesPublish>>],
+    is_regular: bool,
 ) -> Result<(Vec<Result<QuietZone, CommandRefusal>>, u64), CommandRefusal> {
     let item = |publish: &Queued<Box<FixesPublish>>| {
         let item = &publish.item;
@@ -204,6 +210,7 @@ async fn ask(
         body: Some(request::Body::Fixes(v1::Fixes {
             shard: shard.name.clone(),
             items: batch.iter().map(item).collect(),
+            is_regular,
         })),
     };
     let request = Bytes::from(request.encode_to_vec());
@@ -264,12 +271,14 @@ fn keep_moves(
 pub(super) fn waiter(
     device: Option<String>,
     publisher: Option<Publisher>,
+    batch: Option<PeerBatch>,
     done: oneshot::Sender<Result<Reply, CommandRefusal>>,
 ) -> Waiter {
     match device {
         Some(device) => Waiter::Fixes {
             device,
             publisher,
+            is_regular: batch.is_some_and(|batch| batch.is_regular),
             done,
         },
         None => Waiter::Reply(done),
@@ -318,13 +327,31 @@ async fn outcomes(
 impl Tracking {
     /// Accepts publishes of fixes as the leader of their shard, in order. Returns when all outcomes
     /// are known. Each item has the connection of this node that sent it, if that connection waits
-    /// for the outcome.
+    /// for the outcome. `batch` is set if the items come from another node.
     pub async fn take_fixes(
         &self,
         index: ShardIndex,
         items: Vec<(FixesItem, Option<Publisher>)>,
+        batch: Option<PeerBatch>,
     ) -> Vec<Result<QuietZone, CommandRefusal>> {
         let shard = self.shards.get(index);
+        if let Some(batch) = batch {
+            shard.leader.peer_batches.begin_batch(batch);
+        }
+        let waiting = self.judge_and_queue(shard, items, batch).await;
+        if let Some(batch) = batch {
+            shard.leader.peer_batches.end_batch(batch);
+        }
+        outcomes(shard, waiting).await
+    }
+
+    /// Judges `items` in order, and gives the pipeline those that need the log.
+    async fn judge_and_queue(
+        &self,
+        shard: &Shard,
+        items: Vec<(FixesItem, Option<Publisher>)>,
+        batch: Option<PeerBatch>,
+    ) -> Vec<Result<Awaited, CommandRefusal>> {
         let begun = runtime::now();
         let mut waiting = Vec::with_capacity(items.len());
         // Devices with a refused publish. Later publishes must not be accepted before the refused
@@ -359,7 +386,7 @@ impl Tracking {
             let sender = publisher
                 .as_ref()
                 .map(|(session, connection)| (&**session, *connection));
-            let Some((mut command, device)) = self.judge(index, item, sender) else {
+            let Some((mut command, device)) = self.judge(shard.index, item, sender) else {
                 waiting.push(Ok(None));
                 continue;
             };
@@ -376,14 +403,14 @@ impl Tracking {
             let proposal = Box::new(Proposal {
                 command,
                 connection,
-                waiter: waiter(device.clone(), publisher, done),
+                waiter: waiter(device.clone(), publisher, batch, done),
             });
             if !shard.submit_with(proposal).await {
                 refused.extend(device);
             }
             waiting.push(Ok(Some(answer)));
         }
-        outcomes(shard, waiting).await
+        waiting
     }
 
     /// Reads the device states for the first `items` together, so that the cache misses overlap.

@@ -68,7 +68,7 @@ impl Tracking {
         };
         let shard = self.shards.get(index);
         let (done, answer) = oneshot::channel();
-        let waiter = waiter(device, None, done);
+        let waiter = waiter(device, None, None, done);
         if !shard.gate.takes_publications() {
             waiter.answer(Err(CommandRefusal::Unavailable), &shard.admission);
             return Err(CommandRefusal::Unavailable);

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::POLL_INTERVAL;
 use crate::shards::leader::Leader;
+use crate::shards::peer_batches::LATE_BATCH_TIMEOUT;
 use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::Queued;
 use crate::shards::rounds::{ROUND_DELAY, Rounds};
@@ -30,6 +31,8 @@ pub(crate) const ENTRY_FIXES_MAX: usize = 1000;
 const TICK_BYTES_MAX: usize = 256 << 10;
 /// A handover of so many events does not wait for a tick.
 const TICK_EVENTS_MAX: u64 = 512;
+/// So many commands wait for no late batch: a further entry costs little beside them.
+const LATE_COMMANDS_MAX: usize = 256;
 /// Maximum number of commands that wait for the next entry.
 pub(crate) const QUEUE_MAX: usize = 4096;
 /// Maximum size of the waiting commands.
@@ -69,14 +72,38 @@ impl IncomingCommands {
                 () = runtime::sleep(POLL_INTERVAL), if waits => unapplied.give_up_on_publishers(),
             }
         }
-        if self.wait_for_tick(leader).await {
-            return true;
+        let is_due = self.wait_for_tick(leader).await;
+        if leader.is_here() && !leader.peer_batches.are_complete() {
+            self.wait_for_late_batches(leader).await;
         }
-        if self.may_wait() && self.rounds.delays(self.proposals.len(), runtime::now()) {
+        if !is_due && self.may_wait() && self.rounds.delays(self.proposals.len(), runtime::now()) {
             runtime::sleep(ROUND_DELAY).await;
-            self.fill_up_to(COMMANDS_MAX);
         }
+        // In this order, no node is awaited whose batch is still in the queue.
+        leader.peer_batches.begin_entry();
+        self.fill_up_to(COMMANDS_MAX);
         true
+    }
+
+    /// Takes commands until the regular batches of all nodes are here, or a command must not wait.
+    async fn wait_for_late_batches(&mut self, leader: &Leader) {
+        let (queue, proposals) = (&mut self.queue, &mut self.proposals);
+        let may_wait = |one: &Queued<Box<Proposal>>| waits_for_late_batches(one, &leader.ticks);
+        let limits = (runtime::now() + LATE_BATCH_TIMEOUT, LATE_COMMANDS_MAX);
+        tokio::select! {
+            biased;
+            () = leader.peer_batches.completed() => {}
+            has_timed_out = gather(queue, proposals, limits, may_wait) => {
+                if has_timed_out {
+                    leader.peer_batches.give_up();
+                }
+                return;
+            }
+        }
+        // After an entry just before a tick, the commands for that tick would await the same nodes.
+        if let Some(due) = leader.ticks.due_from_peer(runtime::now()) {
+            gather(queue, proposals, (due, LATE_COMMANDS_MAX), may_wait).await;
+        }
     }
 
     /// Takes commands until their tick. Returns false as soon as one of them must not wait.
@@ -218,6 +245,14 @@ fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
     }
 }
 
+/// Of the publishes of other nodes, only those in regular batches are known to be in no hurry.
+fn waits_for_late_batches(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
+    match is_publish(&proposal.command) && proposal.waiter.publisher().is_none() {
+        true => matches!(proposal.waiter, Waiter::Fixes { is_regular, .. } if is_regular),
+        false => waits_for_tick(proposal, ticks),
+    }
+}
+
 /// Returns how many of the waiting commands fit into one entry: at least one.
 fn entry_length(proposals: &[Queued<Box<Proposal>>]) -> usize {
     let (mut bytes, mut fixes) = (0, 0);
@@ -293,6 +328,7 @@ mod tests {
         // Fixes that were on their way to another leader.
         let mut fixes = publication(&slow, 1, 5, false);
         fixes.waiter = Waiter::Fixes {
+            is_regular: false,
             device: "d".to_owned(),
             publisher: Some((Arc::clone(&slow), ConnectionId::numbered(1))),
             done: oneshot::channel().0,

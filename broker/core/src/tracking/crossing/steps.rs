@@ -156,6 +156,7 @@ impl Tracking {
             }),
             connection: None,
             waiter: Waiter::Fixes {
+                is_regular: false,
                 device: release.device,
                 publisher: None,
                 done,

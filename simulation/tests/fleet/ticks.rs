@@ -1,0 +1,127 @@
+//! Batch ticks: the commands of a fleet share few entries, and are answered soon.
+
+use super::*;
+
+fn set_clocks(sim: &Sim, wall_offsets_ms: [i64; 3]) {
+    for (node, wall_offset_ms) in THREE_NODES.iter().zip(wall_offsets_ms) {
+        let clock = Clock {
+            drift_ppm: 0,
+            wall_offset_ms,
+        };
+        sim.set_clock(*node, clock);
+    }
+}
+
+/// Starts 300 trackers on three nodes. Their region is one shard, so at an `interval` of 250 ms the
+/// batches are regular.
+fn fleet_in_one_shard(sim: &Arc<Sim>, interval: Nanos) -> Fleet {
+    let environment = environment_with(sim, Layout::with_region("eu"));
+    let fleet = Fleet::connect(environment, 300, THREE_NODES, interval);
+    fleet.run(2 * SECOND);
+    fleet
+}
+
+/// Returns the entries of one log in the next second, and the longest delay of a PUBACK.
+fn last_second(fleet: Fleet) -> (u64, Nanos) {
+    let (before, _) = fleet.entries_and_terms();
+    let delays = fleet.run(SECOND);
+    let (after, _) = fleet.entries_and_terms();
+    fleet.end(SECOND);
+    (after - before, delays.into_iter().max().expect("a PUBACK"))
+}
+
+/// Runs 1,200 positions a second on three nodes.
+fn entries_and_delay(wall_offsets_ms: [i64; 3]) -> (u64, Nanos) {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    set_clocks(&sim, wall_offsets_ms);
+    let fleet = Fleet::start(&sim, 300, THREE_NODES, 250 * MS);
+    fleet.run(SECOND / 2);
+    last_second(fleet)
+}
+
+#[test]
+fn the_positions_of_all_nodes_share_one_entry_for_each_tick() {
+    let (entries, delay) = entries_and_delay([0; 3]);
+    assert!(entries <= 45, "{entries} entries");
+    assert!(delay <= 50 * MS, "{delay} ns");
+}
+
+#[test]
+fn nodes_whose_clocks_differ_write_more_entries_but_answer_as_soon() {
+    let (entries, delay) = entries_and_delay([0, 8, -8]);
+    assert!(entries <= 130, "{entries} entries");
+    assert!(delay <= 50 * MS, "{delay} ns");
+}
+
+#[test]
+fn a_few_devices_wait_for_no_tick() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = Fleet::start(&sim, 6, THREE_NODES, 250 * MS);
+    let delays = fleet.run(3 * SECOND);
+    let mean = delays.iter().sum::<Nanos>() / delays.len() as u64;
+    assert!(mean < 12 * MS, "{mean} ns");
+    fleet.end(SECOND);
+}
+
+/// Lets each tracker send at this `interval`, while most batches are late for their tick.
+fn entries_and_delay_of_late_batches(interval: Nanos) -> (u64, Nanos) {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = fleet_in_one_shard(&sim, interval);
+    let cluster = &fleet.environment.cluster;
+    let node = cluster.node(THREE_NODES[0]).expect("it serves");
+    let leader = node.shards.named("eu").and_then(|eu| eu.leader.node());
+    for sender in THREE_NODES {
+        (cluster.network).slow(*sender, leader.expect("a leader").0, 10 * MS);
+    }
+    fleet.run(SECOND / 2);
+    last_second(fleet)
+}
+
+#[test]
+fn batches_that_come_late_get_no_entries_of_their_own() {
+    let (entries, delay) = entries_and_delay_of_late_batches(250 * MS);
+    assert!(entries <= 45, "{entries} entries");
+    assert!(delay <= 50 * MS, "{delay} ns");
+}
+
+#[test]
+fn a_leader_does_not_wait_for_nodes_with_few_positions() {
+    let (entries, _) = entries_and_delay_of_late_batches(500 * MS);
+    assert!(entries > 70, "{entries} entries");
+}
+
+#[test]
+fn regular_batches_of_nodes_whose_clocks_differ_are_answered_in_time() {
+    for wall_offsets_ms in [[0, 8, -8], [0, -6, 0]] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        set_clocks(&sim, wall_offsets_ms);
+        let (entries, delay) = last_second(fleet_in_one_shard(&sim, 250 * MS));
+        assert!(entries <= 90, "{entries} entries with {wall_offsets_ms:?}");
+        assert!(delay <= 50 * MS, "{delay} ns with {wall_offsets_ms:?}");
+    }
+}
+
+#[test]
+fn a_client_that_waits_for_each_answer_waits_for_no_batch_of_the_fleet() {
+    for node in THREE_NODES.iter().copied() {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let fleet = fleet_in_one_shard(&sim, 250 * MS);
+        let (mut van, clock) = (fleet.add_device(node), Arc::clone(&sim));
+        let mean = call(&sim, CLIENTS, async move {
+            let mut times = Vec::new();
+            for step in 1..=100 {
+                times.push(clock.now());
+                publish_position(&mut van, clock.now(), step).await;
+            }
+            // The first ones count as a burst of a device that sends seldom.
+            (clock.now() - times[50]) / 50
+        });
+        assert!(mean < 12 * MS, "{mean} ns at node {node}");
+        fleet.end(SECOND);
+    }
+}
