@@ -113,7 +113,7 @@ impl LogFormat {
     }
 
     /// Whether the log may already hold entries of `version`.
-    fn writes(&self, version: LogVersion) -> bool {
+    pub(crate) fn writes(&self, version: LogVersion) -> bool {
         let storage = self.storage.as_ref();
         storage.is_none_or(|storage| storage.version_written() >= version as u32)
     }

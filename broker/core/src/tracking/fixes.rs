@@ -25,6 +25,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 
 use super::Tracking;
+use crate::agreed::LogVersion;
 use crate::router::ShardIndex;
 use crate::shards::{
     BatchSizes, COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, PeerBatch,
@@ -77,6 +78,7 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
         let devices: Vec<String> = devices.collect();
         let is_regular = batch_sizes.add(count)
             && of.ticks.are_on()
+            && tracking.log_format.writes(LogVersion::V7)
             && batch.iter().all(|publish| publish.waits_for_tick());
         let begun = runtime::now();
         let mut known = CommandRefusal::Unavailable;

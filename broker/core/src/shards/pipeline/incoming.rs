@@ -245,7 +245,7 @@ fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
     }
 }
 
-/// Of the publishes of other nodes, only those in regular batches are known to be in no hurry.
+/// A publish of another node waits only in a regular batch, because its client may send often.
 fn waits_for_late_batches(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
     match is_publish(&proposal.command) && proposal.waiter.publisher().is_none() {
         true => matches!(proposal.waiter, Waiter::Fixes { is_regular, .. } if is_regular),
