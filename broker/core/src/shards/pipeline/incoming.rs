@@ -97,12 +97,7 @@ impl IncomingCommands {
                 if has_timed_out {
                     leader.peer_batches.give_up();
                 }
-                return;
             }
-        }
-        // After an entry just before a tick, the commands for that tick would await the same nodes.
-        if let Some(due) = leader.ticks.due_from_peer(runtime::now()) {
-            gather(queue, proposals, (due, LATE_COMMANDS_MAX), may_wait).await;
         }
     }
 
