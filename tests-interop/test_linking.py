@@ -1,4 +1,4 @@
-"""The flags in scripts/rustflags must not weaken the program against damaged memory."""
+"""The flags in scripts/rustflags must leave the relocations of the program read-only."""
 
 import os
 import subprocess
