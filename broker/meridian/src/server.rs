@@ -6,6 +6,7 @@
 pub(crate) mod kept_passwords;
 mod listeners;
 mod services;
+mod shard_threads;
 mod watched;
 mod witness;
 
@@ -35,6 +36,9 @@ use meridian_proto::NodeId;
 use meridian_raft::wait_until_free;
 use metrics_exporter_prometheus::PrometheusHandle;
 use services::{NodeServices, auth_paths};
+pub use shard_threads::start_shard_threads;
+use shard_threads::within;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -77,11 +81,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts everything that `config` names.
+    /// Starts everything that `config` names. The shards run on `shard_threads`. Clients, the API
+    /// and the services run on the threads of the caller.
     ///
     /// # Errors
     /// [`ServeError`]; what had started ends with the process.
-    pub async fn start(config: &Config) -> Result<Server, ServeError> {
+    pub async fn start(config: &Config, shard_threads: &Handle) -> Result<Server, ServeError> {
         // First, because a start may take long, and SIGHUP ends a process without a handler.
         let hangup = signal(SignalKind::hangup()).map_err(ServeError::Signals)?;
         let metrics = telemetry::install();
@@ -95,7 +100,8 @@ impl Server {
         wait_for_data(&config.node.data_dir).await?;
         let startup = Arc::new(Startup::default());
         let http = start_http(config, &keys, &startup).await?;
-        let node = Node::start(config.node_options(), &startup).await?;
+        let node = within(shard_threads, Node::start(config.node_options(), &startup)).await?;
+        node.shards.client_threads.get_or_init(Handle::current);
         // Before the listeners: the clients of a lost site are already trying to connect.
         kept_passwords::restore(&node);
         node.cluster.configured_id.get_or_init(|| config.node.id);

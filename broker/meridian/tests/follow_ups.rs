@@ -3,30 +3,16 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian::server::Server;
-use meridian_config::Config;
 use meridian_core::shards::Shards;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 use meridian_shard::{OpenedSession, Reply};
+use tokio::runtime::Handle;
+
+use crate::support::start_in_process;
 
 /// More than the queue of the follow-up work holds.
 const WILLS: usize = 6000;
-
-async fn start(folder: &tempfile::TempDir) -> Server {
-    let environment = [
-        (
-            "MERIDIAN__NODE__DATA_DIR",
-            folder.path().display().to_string(),
-        ),
-        ("MERIDIAN__DURABILITY__FSYNC", "false".to_owned()),
-        ("MERIDIAN__LISTENERS__TCP__BIND", "127.0.0.1:0".to_owned()),
-        ("MERIDIAN__LISTENERS__HTTP__BIND", "127.0.0.1:0".to_owned()),
-    ];
-    let environment = environment.map(|(name, value)| (name.to_owned(), value));
-    let config = Config::load(None, environment).unwrap();
-    Server::start(&config).await.unwrap()
-}
 
 async fn open(shards: &Shards, client_id: &str, will: Option<log::Message>) -> OpenedSession {
     let open = log::OpenSession {
@@ -60,7 +46,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn message_ids_of_ended_sessions_are_freed_and_those_of_live_sessions_are_kept() {
     let folder = tempfile::tempdir().unwrap();
-    let server = start(&folder).await;
+    let server = start_in_process(&folder, &Handle::current()).await;
     let shards = &server.node.shards;
     let alive = open(shards, "alive", None).await;
     let once = |client_id: &str, epoch, packet_id| log::Once {
@@ -95,7 +81,7 @@ async fn message_ids_of_ended_sessions_are_freed_and_those_of_live_sessions_are_
 #[tokio::test(flavor = "multi_thread")]
 async fn more_wills_than_can_wait_all_come_once() {
     let folder = tempfile::tempdir().unwrap();
-    let server = start(&folder).await;
+    let server = start_in_process(&folder, &Handle::current()).await;
     let shards = &server.node.shards;
     let mut sessions = Vec::new();
     for number in 0..WILLS {

@@ -3,6 +3,7 @@
 mod acknowledgements;
 mod areas;
 mod backup;
+mod busy_threads;
 mod clients;
 mod cluster;
 mod command_line;

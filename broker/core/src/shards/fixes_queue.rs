@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::CommandRefusal;
 use super::proposal::Publisher;
-use super::queue::Queued;
+use super::queue::QueueReceiver;
 use crate::router::RoutedMessage;
 use crate::session::{ConnectionId, Mail, SessionHandle};
 
@@ -92,7 +92,7 @@ impl RedirectRound {
 }
 
 /// The receiving side of a shard's queue of fixes.
-pub type FixesQueue = mpsc::Receiver<Queued<Box<FixesPublish>>>;
+pub type FixesQueue = QueueReceiver<Box<FixesPublish>>;
 
 pub enum FixesWaiter {
     /// The outcome is not reported.

@@ -109,8 +109,8 @@ pub use rounds::Rounds;
 pub use selection::EventSelection;
 pub use serving_lease::ServingLease;
 pub use tail::{EventTail, TailMemory};
+pub(crate) use ticks::TickPhase;
 pub use ticks::Ticks;
-pub(crate) use ticks::{TickPhase, gather};
 use tokio::sync::{oneshot, watch};
 pub(crate) use upkeep::run as run_upkeep;
 
@@ -521,7 +521,9 @@ pub struct Shards {
     revision: AtomicU64,
     /// Whether a sink of this node has a destination of its own, which other nodes do not write to.
     pub has_own_sinks: AtomicBool,
-    /// Whether commands have waited long for room in a queue during the last second.
+    /// The runtime that serves the clients. A simulation has none.
+    pub client_threads: OnceLock<tokio::runtime::Handle>,
+    /// Whether clients have waited long in the last second, for room in a queue or for a thread.
     pub is_overloaded: AtomicBool,
     overloads: Mutex<absence_delay::Overloads>,
     /// Whether all members are ready for log format 7.
@@ -545,6 +547,7 @@ impl Shards {
             by_name: RwLock::default(),
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
+            client_threads: OnceLock::new(),
             is_overloaded: AtomicBool::new(false),
             overloads: Mutex::default(),
             have_format_7: AtomicBool::new(false),

@@ -8,14 +8,14 @@ use meridian_base::runtime::{self, Task};
 use meridian_raft::{GroupInit, OpenGroupError, Transport};
 use meridian_shard::{Admission, FenceCatalog, NodeRun, Offset, ShardState};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::backend::GroupBackend;
-use super::fixes_queue::FixesQueue;
+use super::fixes_queue::{FixesPublish, FixesQueue};
 use super::leader::{Leader, Leading, follow};
 use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
-use super::queue::{Queued, queue, queue_with_credits};
+use super::queue::{CommandQueue, QueueReceiver, queue, queue_with_credits};
 use super::redirect::Redirects;
 use super::remote::Remote;
 use super::rounds::Rounds;
@@ -115,8 +115,8 @@ impl ShardContext {
             (Arc::clone(&self.lease), Arc::clone(&self.ticks)),
             (Arc::clone(&machine.usage), Arc::clone(&remote)),
         );
-        let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
-        let (fixes, fixes_queue) = queue_with_credits(FIXES_QUEUE_MAX, QUEUE_BYTES_MAX);
+        let (proposals, commands) = proposal_queue();
+        let (fixes, fixes_queue) = fixes_queue();
         let tasks = self.run(&leader, &core, commands);
         let shard = Shard {
             index,
@@ -176,7 +176,7 @@ impl ShardContext {
         &self,
         leader: &Leader,
         core: &Core,
-        commands: mpsc::Receiver<Queued<Box<Proposal>>>,
+        commands: QueueReceiver<Box<Proposal>>,
     ) -> [Task; 2] {
         [
             runtime::spawn_vital(run_pipeline(
@@ -195,4 +195,12 @@ impl ShardContext {
             )),
         ]
     }
+}
+
+fn proposal_queue() -> (CommandQueue<Box<Proposal>>, QueueReceiver<Box<Proposal>>) {
+    queue(QUEUE_MAX, QUEUE_BYTES_MAX, |one| one.waits_for_tick())
+}
+
+fn fixes_queue() -> (CommandQueue<Box<FixesPublish>>, FixesQueue) {
+    queue_with_credits(FIXES_QUEUE_MAX, QUEUE_BYTES_MAX, |one| one.waits_for_tick())
 }

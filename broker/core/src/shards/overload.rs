@@ -1,4 +1,4 @@
-//! Finds out whether this node gets more publishes than its shards can take, and why.
+//! Finds out whether this node gets more publishes than it can take, and why.
 //!
 //! `queue ─► **overload** ─► problems, listeners, absence delay`.
 //!
@@ -20,13 +20,19 @@ use super::Shards;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node is overloaded while commands wait so long for room in a queue.
 pub(super) const QUEUE_LATENCY_MAX: Duration = Duration::from_millis(250);
+/// With fewer tasks in line, a late task shows a pause of the machine, and not the load of clients.
+const WAITING_TASKS_MIN: usize = 256;
 /// Measurements in a row after which the problem begins or ends. The backlog of a failover is
 /// gone sooner.
 const STREAK: u8 = 5;
-/// Share of their time from which the threads of the node count as fully used.
+/// Share of their time from which the threads of the shards count as fully used.
 const BUSY_SHARE: f64 = 0.8;
 /// The code of the problem.
 const OVERLOADED: &str = "overloaded";
+const MORE_PROCESSORS: &str =
+    "give the node more processors, add nodes, or let the devices send less often";
+const CLIENTS_WAIT: &str =
+    "this node is overloaded: clients wait, because its processors are fully used";
 
 /// The longest wait for room in a queue during one measurement.
 struct LongestWait<'a> {
@@ -48,7 +54,7 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
         });
         let longest = waits.max_by_key(|wait| wait.time);
         let longest = longest.filter(|wait| wait.time >= QUEUE_LATENCY_MAX);
-        let is_overloaded = longest.is_some();
+        let is_overloaded = longest.is_some() || clients_wait_for_threads(&shards).await;
         shards.is_overloaded.store(is_overloaded, Ordering::Relaxed);
         if is_overloaded != std::mem::replace(&mut was_overloaded, is_overloaded) {
             streak = 0;
@@ -66,12 +72,30 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
                 let (reason, next_step) = explain(&wait, busy_share);
                 problems.report(OVERLOADED, "", reason, next_step);
             }
+            None if is_overloaded => problems.report(
+                OVERLOADED,
+                "",
+                CLIENTS_WAIT.to_owned(),
+                MORE_PROCESSORS.to_owned(),
+            ),
             None => problems.resolve(OVERLOADED, ""),
         }
     }
 }
 
-/// The time for which the average thread of the runtime has had work. Unlike CPU time, it includes
+/// Whether the threads of the clients are far behind. The queues of the shards then stay short.
+async fn clients_wait_for_threads(shards: &Shards) -> bool {
+    let Some(threads) = shards.client_threads.get() else {
+        return false;
+    };
+    if threads.metrics().global_queue_depth() < WAITING_TASKS_MIN {
+        return false;
+    }
+    let last_in_line = runtime::timeout(QUEUE_LATENCY_MAX, threads.spawn(async {}));
+    last_in_line.await.is_err()
+}
+
+/// The time for which the average thread of the shards has had work. Unlike CPU time, it includes
 /// the waits for a processor that is shared or limited. A simulation has no such threads.
 fn busy_time() -> Duration {
     let Ok(threads) = tokio::runtime::Handle::try_current() else {
@@ -90,7 +114,7 @@ fn explain(wait: &LongestWait<'_>, busy_share: f64) -> (String, String) {
     if busy_share >= BUSY_SHARE {
         return (
             format!("{effect}, because its processors are fully used"),
-            "give the node more processors, add nodes, or let the devices send less often".into(),
+            MORE_PROCESSORS.into(),
         );
     }
     let leader = wait.leader.map(|leader| format!("node {leader}"));

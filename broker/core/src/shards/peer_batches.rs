@@ -3,8 +3,7 @@
 //! `fixes of other nodes ─► **peer batches** ─► pipeline`.
 //!
 //! A late batch would get an entry of its own. That costs all nodes time, so their next batches are
-//! late, too, and a short delay doubles the entries for seconds. If the leader waits instead, a
-//! cluster that is behind writes fewer entries than usual, and soon is on time again.
+//! late, too, and a short delay doubles the entries for seconds. So the leader waits instead.
 //!
 //! The leader waits only for *regular* batches: those of a node with fixes in nearly each tick.
 
@@ -52,7 +51,7 @@ struct BatchSenders {
 #[derive(Debug, Clone, Copy)]
 pub struct PeerBatch {
     pub from: NodeId,
-    /// Its clients send seldom, and the node will send another batch at the next tick.
+    /// Each publish has QoS 0 or a client that sends seldom, and the next tick will have a batch.
     pub is_regular: bool,
 }
 

@@ -27,11 +27,11 @@ use meridian_base::telemetry;
 use meridian_raft::long_copy;
 use meridian_shard::{NodeRun, log};
 use prost::Message as _;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::leader::{AppendError, Leader};
 use super::proposal::{ENTRY_TIMEOUT, Proposal};
-use super::queue::Queued;
+use super::queue::QueueReceiver;
 use super::rounds::Rounds;
 use super::unapplied::Unapplied;
 use crate::spans;
@@ -51,7 +51,7 @@ pub(crate) async fn run(
     leader: Leader,
     unapplied: Arc<Unapplied>,
     rounds: Arc<Rounds>,
-    queue: mpsc::Receiver<Queued<Box<Proposal>>>,
+    queue: QueueReceiver<Box<Proposal>>,
 ) {
     let publish_commit = telemetry::publish_commit();
     let mut incoming = IncomingCommands::new(queue, rounds);

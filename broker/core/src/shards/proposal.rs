@@ -19,6 +19,8 @@ pub(crate) const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which publishers get an error: that nothing was done, if their commands were not sent
 /// yet, or that the outcome is unknown. They then reconnect and send the messages again.
 pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(4);
+/// A handover of so many events does not wait for a tick.
+const TICK_EVENTS_MAX: u64 = 512;
 
 /// A connection of this node, with its session's mailbox.
 pub type Publisher = (Arc<SessionHandle>, ConnectionId);
@@ -30,6 +32,37 @@ pub struct Proposal {
     /// newer one.
     pub connection: Option<log::Connection>,
     pub waiter: Waiter,
+}
+
+impl Proposal {
+    /// Whether the command is one of those that a fleet causes all the time. Others may be steps of
+    /// a longer work, whose delays would add up. False for a publish whose client is not known.
+    pub(super) fn waits_for_tick(&self) -> bool {
+        use log::command::Body;
+        match (&self.command, &self.waiter) {
+            (Body::Publish(_) | Body::Fixes(_), waiter) => {
+                let publisher = waiter.publisher();
+                !self.is_slice() && publisher.is_some_and(|(session, _)| session.publishes_seldom())
+            }
+            (Body::OpenSession(_) | Body::CloseSession(_) | Body::CloseFigures(_), _)
+            | (Body::Settle(_) | Body::DevicesLeft(_), Waiter::None) => true,
+            (Body::Subscribe(subscribe), _) => {
+                let is_one_of_many = |one: &log::Subscription| one.own_record;
+                subscribe.retained.is_empty() && !subscribe.subscriptions.iter().any(is_one_of_many)
+            }
+            // A handover that is behind, or sends one event in parts, has its next command ready.
+            (Body::Enqueue(enqueue), _) => {
+                let events = enqueue.upto.saturating_sub(enqueue.from);
+                events < TICK_EVENTS_MAX && enqueue.upto_client.is_empty()
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the next slice of a tenant's message waits for this command.
+    pub(super) fn is_slice(&self) -> bool {
+        matches!(&self.command, log::command::Body::Fixes(fixes) if fixes.sliced)
+    }
 }
 
 /// The part of the node that gets the outcome of a command.

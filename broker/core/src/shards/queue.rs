@@ -8,15 +8,24 @@
 //! A queue may also have *credits*. A sender can wait for several at once, and then add its next
 //! elements without waiting again. The first element holds all these credits, so a sender that adds
 //! no more elements blocks no other one.
+//!
+//! The receiver runs in another thread than the clients. While it waits for a batch tick, it is not
+//! woken for each element that waits for this tick, too.
 
+use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::OptionFuture;
-use meridian_base::runtime;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use meridian_base::runtime::{self, Timer};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// So many elements wake the receiver in any case, because it has limits for a batch.
+const UNSEEN_MAX: usize = 32;
+/// So does one element of this size.
+const UNSEEN_BYTES_MAX: usize = 4 << 10;
 
 /// The sending side of the queue.
 pub(crate) struct CommandQueue<T> {
@@ -25,10 +34,18 @@ pub(crate) struct CommandQueue<T> {
     bytes_max: u32,
     credits: Arc<Semaphore>,
     longest_wait_ms: AtomicU64,
+    waits_for_tick: fn(&T) -> bool,
+    wake: Arc<Notify>,
+}
+
+/// The receiving side of the queue.
+pub struct QueueReceiver<T> {
+    elements: mpsc::Receiver<Queued<T>>,
+    wake: Arc<Notify>,
 }
 
 /// A queued element, and the room that it takes.
-pub struct Queued<T> {
+pub(crate) struct Queued<T> {
     pub(crate) element: T,
     /// When it was added.
     pub(crate) arrived: Instant,
@@ -38,6 +55,7 @@ pub struct Queued<T> {
 
 /// Reserved room for one element.
 pub(crate) struct QueueSlot<'a, T> {
+    queue: &'a CommandQueue<T>,
     slot: mpsc::Permit<'a, Queued<T>>,
     room: OwnedSemaphorePermit,
     credits: Option<OwnedSemaphorePermit>,
@@ -47,25 +65,30 @@ pub(crate) struct QueueSlot<'a, T> {
 pub(crate) fn queue<T>(
     count_max: usize,
     bytes_max: u32,
-) -> (CommandQueue<T>, mpsc::Receiver<Queued<T>>) {
-    let (sender, receiver) = mpsc::channel(count_max);
+    waits_for_tick: fn(&T) -> bool,
+) -> (CommandQueue<T>, QueueReceiver<T>) {
+    let (sender, elements) = mpsc::channel(count_max);
+    let wake = Arc::new(Notify::new());
     let queue = CommandQueue {
         sender,
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
         credits: Arc::new(Semaphore::new(0)),
         longest_wait_ms: AtomicU64::new(0),
+        waits_for_tick,
+        wake: Arc::clone(&wake),
     };
-    (queue, receiver)
+    (queue, QueueReceiver { elements, wake })
 }
 
 /// Creates a queue with so many credits. The receiver must call [`Queued::free_credits`].
 pub(crate) fn queue_with_credits<T>(
     credits: usize,
     bytes_max: u32,
-) -> (CommandQueue<T>, mpsc::Receiver<Queued<T>>) {
+    waits_for_tick: fn(&T) -> bool,
+) -> (CommandQueue<T>, QueueReceiver<T>) {
     // An element may come after the one that has held its credit was taken out.
-    let (queue, receiver) = queue(2 * credits, bytes_max);
+    let (queue, receiver) = queue(2 * credits, bytes_max, waits_for_tick);
     queue.credits.add_permits(credits);
     (queue, receiver)
 }
@@ -81,12 +104,22 @@ impl<T> CommandQueue<T> {
         let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes)) else {
             return Err(element);
         };
-        match self.sender.try_send(Queued::new(element, room, None)) {
-            Ok(()) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(queued)) => Err(queued.element),
+        match self.sender.try_reserve() {
+            Ok(slot) => {
+                let (queue, credits) = (self, None);
+                QueueSlot {
+                    queue,
+                    slot,
+                    room,
+                    credits,
+                }
+                .send(element);
+                Ok(())
+            }
+            Err(mpsc::error::TrySendError::Full(())) => Err(element),
             // The receiver closes only when the node stops. The waiter's channel closes with the
             // element.
-            Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
+            Err(mpsc::error::TrySendError::Closed(())) => Ok(()),
         }
     }
 
@@ -107,6 +140,7 @@ impl<T> CommandQueue<T> {
         let room = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes));
         let (room, slot) = (room.ok()?, self.sender.try_reserve().ok()?);
         Some(QueueSlot {
+            queue: self,
             slot,
             room,
             credits,
@@ -125,6 +159,7 @@ impl<T> CommandQueue<T> {
         let waited_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX);
         self.longest_wait_ms.fetch_max(waited_ms, Ordering::Relaxed);
         Some(QueueSlot {
+            queue: self,
             slot,
             room,
             credits,
@@ -135,8 +170,61 @@ impl<T> CommandQueue<T> {
 impl<T> QueueSlot<'_, T> {
     /// Adds the element.
     pub(crate) fn send(self, element: T) {
-        self.slot
-            .send(Queued::new(element, self.room, self.credits));
+        let queued = Queued::new(element, self.room, self.credits);
+        let may_wait = queued.bytes() < UNSEEN_BYTES_MAX && (self.queue.waits_for_tick)(&queued);
+        self.slot.send(queued);
+        if !may_wait || self.queue.len() >= UNSEEN_MAX {
+            self.queue.wake.notify_one();
+        }
+    }
+}
+
+impl<T> QueueReceiver<T> {
+    /// Waits for elements, and adds up to `count_max` to `taken`. Returns 0 if the node stops.
+    pub(crate) async fn recv_many(
+        &mut self,
+        taken: &mut Vec<Queued<T>>,
+        count_max: usize,
+    ) -> usize {
+        self.elements.recv_many(taken, count_max).await
+    }
+
+    /// Takes an element that has arrived.
+    fn try_recv(&mut self) -> Option<Queued<T>> {
+        self.elements.try_recv().ok()
+    }
+
+    /// Takes the elements that have arrived, until `taken` has `count_max`.
+    pub(crate) fn fill(&mut self, taken: &mut Vec<Queued<T>>, count_max: usize) {
+        let room = count_max.saturating_sub(taken.len());
+        taken.extend(std::iter::from_fn(|| self.try_recv()).take(room));
+    }
+
+    /// Takes elements until `due`, and returns true then. Returns false sooner if an element must
+    /// not wait, or if there are `count_max`. That may be up to [`UNSEEN_MAX`] elements late.
+    pub(crate) async fn gather(
+        &mut self,
+        taken: &mut Vec<Queued<T>>,
+        (due, count_max): (Instant, usize),
+        mut may_wait: impl FnMut(&Queued<T>) -> bool,
+    ) -> bool {
+        let (mut checked, mut timer, mut is_due) = (0, None, false);
+        loop {
+            self.fill(taken, count_max);
+            if taken.len() >= count_max || !taken[checked..].iter().all(&mut may_wait) {
+                return false;
+            }
+            if is_due {
+                return true;
+            }
+            checked = taken.len();
+            let timer = timer.get_or_insert_with(|| Timer::new(due));
+            tokio::select! {
+                biased;
+                () = poll_fn(|context| timer.poll(context)) => is_due = true,
+                () = self.wake.notified() => {}
+            }
+        }
     }
 }
 
@@ -158,7 +246,7 @@ impl<T> Queued<T> {
     /// Creates an element that is in no queue and has waited since `arrived`.
     #[cfg(test)]
     pub(crate) fn since(arrived: Instant, element: T, bytes: usize) -> Self {
-        let (queue, mut receiver) = queue(1, u32::MAX);
+        let (queue, mut receiver) = queue(1, u32::MAX, |_| false);
         assert!(queue.try_send(element, bytes).is_ok(), "there is room");
         let queued = receiver.try_recv().expect("it was sent");
         Queued { arrived, ..queued }
@@ -183,11 +271,50 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
+    use futures::FutureExt as _;
+
     use super::*;
+
+    /// Element 0 is urgent.
+    fn numbers() -> (CommandQueue<u8>, QueueReceiver<u8>) {
+        queue(100, u32::MAX, |number| *number > 0)
+    }
+
+    #[tokio::test]
+    async fn gathering_ends_at_the_tick_at_an_urgent_element_or_at_the_limit() {
+        let never = Instant::now() + Duration::from_secs(3600);
+        for (sent, due, is_tick) in [
+            (vec![1], Instant::now(), true),
+            (vec![1, 0], never, false),
+            (vec![1, 1, 1], never, false),
+        ] {
+            let ((queue, mut receiver), mut taken) = (numbers(), Vec::new());
+            sent.iter().for_each(|one| queue.try_send(*one, 1).unwrap());
+            let ended = receiver.gather(&mut taken, (due, 3), |one| **one > 0).await;
+            let taken = Vec::from_iter(taken.into_iter().map(|one| one.element));
+            assert_eq!((ended, taken), (is_tick, sent));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_urgent_element_a_large_one_or_many_wake_a_receiver_before_the_tick() {
+        let never = Instant::now() + Duration::from_secs(3600);
+        for (before, last, bytes) in [(3, 0, 1), (3, 1, UNSEEN_BYTES_MAX), (UNSEEN_MAX - 1, 1, 1)] {
+            let ((queue, mut receiver), mut taken) = (numbers(), Vec::new());
+            let mut gathering = pin!(receiver.gather(&mut taken, (never, 100), |one| **one > 0));
+            assert_eq!(gathering.as_mut().now_or_never(), None);
+            (0..before).for_each(|_| queue.try_send(1, 1).unwrap());
+            assert_eq!(gathering.as_mut().now_or_never(), None);
+            assert_eq!(queue.len(), before);
+            queue.try_send(last, bytes).unwrap();
+            assert_eq!(gathering.now_or_never(), (last == 0).then_some(false));
+            assert_eq!(queue.len(), 0);
+        }
+    }
 
     #[test]
     fn an_item_without_room_in_the_queue_waits_until_earlier_items_are_done() {
-        let (queue, mut receiver) = queue(100, 1000);
+        let (queue, mut receiver) = queue(100, 1000, |_| false);
         assert_eq!(queue.try_send('a', 600), Ok(()));
         assert_eq!(queue.try_send('b', 600), Err('b'));
         let mut context = Context::from_waker(Waker::noop());
@@ -210,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_sender_with_several_credits_adds_its_next_items_ahead_of_those_that_wait() {
-        let (queue, mut receiver) = queue_with_credits(3, 1000);
+        let (queue, mut receiver) = queue_with_credits(3, 1000, |_| false);
         queue.try_reserve(1, 2).unwrap().send("a1");
         let mut context = Context::from_waker(Waker::noop());
         let mut waits = pin!(queue.reserve(1, 2));
@@ -229,7 +356,7 @@ mod tests {
 
     #[test]
     fn an_item_larger_than_the_queue_is_accepted_alone_and_the_item_count_is_limited() {
-        let (queue, mut receiver) = queue(2, 1000);
+        let (queue, mut receiver) = queue(2, 1000, |_| false);
         assert_eq!(queue.try_send('a', usize::MAX), Ok(()));
         assert_eq!(queue.try_send('b', 1), Err('b'));
         drop(receiver.try_recv());

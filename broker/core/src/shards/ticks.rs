@@ -10,12 +10,10 @@
 //! The ticks follow the wall clock, so the nodes agree on them without a message. Nodes whose
 //! clocks differ only write more entries: no command waits for two ticks.
 
-use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
-use meridian_base::runtime::{self, Timer};
+use meridian_base::runtime;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 /// Time between two ticks. A PUBACK waits for one tick and one commit, and should take below 50 ms.
 const TICK_INTERVAL: Duration = Duration::from_millis(24);
@@ -165,27 +163,6 @@ impl TickState {
     }
 }
 
-/// Takes from `queue` until `due`, and returns true then. Returns false sooner if an element must
-/// not wait, or if there are `count_max`.
-pub(crate) async fn gather<T>(
-    queue: &mut mpsc::Receiver<T>,
-    gathered: &mut Vec<T>,
-    (due, count_max): (Instant, usize),
-    mut may_wait: impl FnMut(&T) -> bool,
-) -> bool {
-    let (mut checked, mut timer) = (0, None);
-    while gathered.len() < count_max && gathered[checked..].iter().all(&mut may_wait) {
-        checked = gathered.len();
-        let timer = timer.get_or_insert_with(|| Timer::new(due));
-        tokio::select! {
-            biased;
-            count = queue.recv_many(gathered, count_max - checked) => if count == 0 { break },
-            () = poll_fn(|context| timer.poll(context)) => return true,
-        }
-    }
-    false
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -258,20 +235,5 @@ mod tests {
         node.1 -= 6 * MS;
         publish(&mut node, 1, 0);
         assert_eq!(node.0.last, first + 11 * TICK_INTERVAL - 7 * MS);
-    }
-
-    #[tokio::test]
-    async fn gathering_ends_at_the_tick_at_an_urgent_element_or_at_the_limit() {
-        let never = Instant::now() + Duration::from_secs(3600);
-        for (sent, due, is_tick) in [
-            (vec![1], Instant::now(), true),
-            (vec![1, 0], never, false),
-            (vec![1, 1, 1], never, false),
-        ] {
-            let ((sender, mut queue), mut gathered) = (mpsc::channel(3), Vec::new());
-            sent.iter().for_each(|one| sender.try_send(*one).unwrap());
-            let ended = gather(&mut queue, &mut gathered, (due, 3), |one| *one > 0).await;
-            assert_eq!((ended, gathered), (is_tick, sent));
-        }
     }
 }

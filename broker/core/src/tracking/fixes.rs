@@ -30,7 +30,6 @@ use crate::router::ShardIndex;
 use crate::shards::{
     BatchSizes, COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, PeerBatch,
     Proposal, Publisher, Queued, Redirected, SLOW_COMMAND_TIMEOUT, Shard, TickPhase, Waiter,
-    gather,
 };
 
 /// Maximum number of publishes in one batch.
@@ -126,7 +125,9 @@ async fn receive(
         && let Some(due) = shard.ticks.due(TickPhase::Send, received[0].arrived)
     {
         let may_wait = |publish: &Queued<Box<FixesPublish>>| publish.waits_for_tick();
-        gather(queue, &mut received, (due, count_max), may_wait).await;
+        queue
+            .gather(&mut received, (due, count_max), may_wait)
+            .await;
     }
     received.iter_mut().for_each(Queued::free_credits);
     received

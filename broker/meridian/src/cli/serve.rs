@@ -20,7 +20,9 @@ use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{CommandResult, core_dumps};
-use crate::server::{STOP_TIMEOUT, ServeError, Server, kept_passwords, serve_as_witness};
+use crate::server::{
+    STOP_TIMEOUT, ServeError, Server, kept_passwords, serve_as_witness, start_shard_threads,
+};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,6 +73,8 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
     }
     move_data_aside(&config.node.data_dir).map_err(|error| error.to_string())?;
     finish_promotion(&config)?;
+    let shard_threads = start_shard_threads(runtime.handle())
+        .map_err(|error| format!("could not start the threads of the shards: {error}"))?;
     let (mut restarts, mut passwords) = (false, None);
     // Returns the deadline until which the node may take to end.
     let outcome: Result<Instant, String> = runtime.block_on(async {
@@ -79,7 +83,7 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         tokio::pin!(ended);
         // A node of a cluster may wait for the other nodes for ever.
         let server = tokio::select! {
-            started = Server::start(&config) => match started {
+            started = Server::start(&config, shard_threads.handle()) => match started {
                 Err(ServeError::Node(StartError::Replaced)) => return Err(start_again(umask, None)),
                 started => started.map_err(|error| error.to_string())?,
             },
@@ -107,17 +111,19 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         Ok(deadline) => *deadline + CLOSE_TIMEOUT,
         Err(_) => Instant::now() + STOP_TIMEOUT,
     };
-    close(runtime, deadline);
+    close([runtime, shard_threads], deadline);
     match outcome {
         Ok(_) if restarts => Err(start_again(umask, passwords)),
         outcome => outcome.map(|_| ()),
     }
 }
 
-/// Ends the tasks, and waits until `deadline` for the store to close.
-fn close(runtime: Runtime, deadline: Instant) {
+/// Ends the tasks of `runtimes` in order, and waits until `deadline` for the store to close.
+fn close(runtimes: [Runtime; 2], deadline: Instant) {
     // Threads that wait for a remote server get no more time than the store.
-    runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
+    for runtime in runtimes {
+        runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
+    }
     if !meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now())) {
         tracing::warn!("The store did not close in time; the next start recovers it from its log");
     }

@@ -6,6 +6,7 @@ mod broker;
 pub mod client;
 mod cluster;
 pub mod http_server;
+mod in_process;
 mod oracle;
 mod polling;
 #[path = "../../../../sinks/tests/support/process.rs"]
@@ -19,7 +20,9 @@ use std::time::{Duration, SystemTime};
 pub use authority::{Authority, Pair};
 pub use broker::Broker;
 pub use cluster::Cluster;
+pub use in_process::start_in_process;
 pub use oracle::{Events, add_alert, differences};
+pub use polling::becomes_true;
 pub use process::free_port;
 pub use publishing::{
     input_topic, mqtt_options, publish_all, publish_through, publish_trace, read_trace,

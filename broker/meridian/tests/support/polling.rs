@@ -9,7 +9,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(400);
 const PAUSE_FACTOR: u32 = 5;
 
 /// Returns whether `is_so` has returned true within `time_max`.
-pub(super) fn becomes_true(time_max: Duration, is_so: impl Fn() -> bool) -> bool {
+pub fn becomes_true(time_max: Duration, is_so: impl Fn() -> bool) -> bool {
     let deadline = Instant::now() + time_max;
     loop {
         let asked = Instant::now();

@@ -8,15 +8,14 @@ use std::time::Instant;
 use meridian_base::runtime;
 use meridian_shard::{Admission, log};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 use super::POLL_INTERVAL;
 use crate::shards::leader::Leader;
 use crate::shards::peer_batches::LATE_BATCH_TIMEOUT;
 use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
-use crate::shards::queue::Queued;
+use crate::shards::queue::{QueueReceiver, Queued};
 use crate::shards::rounds::{ROUND_DELAY, Rounds};
-use crate::shards::ticks::{TickPhase, Ticks, gather};
+use crate::shards::ticks::{TickPhase, Ticks};
 use crate::shards::unapplied::Unapplied;
 
 /// Maximum number of commands in one entry.
@@ -29,8 +28,6 @@ const ENTRY_BYTES_MAX: usize = 4 << 20;
 pub(crate) const ENTRY_FIXES_MAX: usize = 1000;
 /// Commands of this size do not wait for a tick: they fill an entry well enough.
 const TICK_BYTES_MAX: usize = 256 << 10;
-/// A handover of so many events does not wait for a tick.
-const TICK_EVENTS_MAX: u64 = 512;
 /// So many commands wait for no late batch: a further entry costs little beside them.
 const LATE_COMMANDS_MAX: usize = 256;
 /// Maximum number of commands that wait for the next entry.
@@ -40,13 +37,13 @@ pub(crate) const QUEUE_BYTES_MAX: u32 = 64 << 20;
 
 /// Commands that are not in an entry yet, in order.
 pub(super) struct IncomingCommands {
-    queue: mpsc::Receiver<Queued<Box<Proposal>>>,
+    queue: QueueReceiver<Box<Proposal>>,
     proposals: Vec<Queued<Box<Proposal>>>,
     rounds: Arc<Rounds>,
 }
 
 impl IncomingCommands {
-    pub(super) fn new(queue: mpsc::Receiver<Queued<Box<Proposal>>>, rounds: Arc<Rounds>) -> Self {
+    pub(super) fn new(queue: QueueReceiver<Box<Proposal>>, rounds: Arc<Rounds>) -> Self {
         IncomingCommands {
             queue,
             proposals: Vec::with_capacity(COMMANDS_MAX),
@@ -81,19 +78,18 @@ impl IncomingCommands {
         }
         // In this order, no node is awaited whose batch is still in the queue.
         leader.peer_batches.begin_entry();
-        self.fill_up_to(COMMANDS_MAX);
+        self.queue.fill(&mut self.proposals, COMMANDS_MAX);
         true
     }
 
     /// Takes commands until the regular batches of all nodes are here, or a command must not wait.
     async fn wait_for_late_batches(&mut self, leader: &Leader) {
         let (queue, proposals) = (&mut self.queue, &mut self.proposals);
-        let may_wait = |one: &Queued<Box<Proposal>>| waits_for_late_batches(one, &leader.ticks);
         let limits = (runtime::now() + LATE_BATCH_TIMEOUT, LATE_COMMANDS_MAX);
         tokio::select! {
             biased;
             () = leader.peer_batches.completed() => {}
-            has_timed_out = gather(queue, proposals, limits, may_wait) => {
+            has_timed_out = queue.gather(proposals, limits, waits_for_late_batches) => {
                 if has_timed_out {
                     leader.peer_batches.give_up();
                 }
@@ -117,7 +113,9 @@ impl IncomingCommands {
             bytes < TICK_BYTES_MAX && waits_for_tick(proposal, ticks)
         };
         let limits = (due, ENTRY_FIXES_MAX);
-        gather(&mut self.queue, &mut self.proposals, limits, may_wait).await
+        self.queue
+            .gather(&mut self.proposals, limits, may_wait)
+            .await
     }
 
     /// Whether all commands are publishes, or acknowledgements without a waiter. Other commands are
@@ -127,15 +125,6 @@ impl IncomingCommands {
             log::command::Body::Settle(_) => matches!(one.waiter, Waiter::None),
             command => is_publish(command),
         })
-    }
-
-    /// Takes commands that have arrived, until `count` are here.
-    fn fill_up_to(&mut self, count: usize) {
-        while self.proposals.len() < count
-            && let Ok(proposal) = self.queue.try_recv()
-        {
-            self.proposals.push(proposal);
-        }
     }
 
     /// Takes the commands of the next entry. Returns them, their waiters with the times of arrival,
@@ -170,7 +159,7 @@ impl IncomingCommands {
 
     /// Tells publishers that have waited too long that nothing was done.
     pub(super) fn refuse_publishers(&mut self, admission: &Mutex<Admission>) {
-        self.fill_up_to(QUEUE_MAX);
+        self.queue.fill(&mut self.proposals, QUEUE_MAX);
         let is_late = |proposal: &mut Queued<Box<Proposal>>| {
             let publishes = matches!(
                 proposal.waiter,
@@ -214,38 +203,24 @@ impl IncomingCommands {
     }
 }
 
-/// Whether a command is one of those that a fleet causes all the time. Others may be steps of a
-/// longer work, whose delays would add up.
+/// A publish of another node waits only if it has come with a tick.
 fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
-    use log::command::Body;
-    match (&proposal.command, &proposal.waiter) {
-        // The next slice of its tenant waits for it.
-        (Body::Fixes(fixes), _) if fixes.sliced => false,
-        (Body::Publish(_) | Body::Fixes(_), waiter) => match waiter.publisher() {
-            Some((session, _)) => session.publishes_seldom(),
-            None => ticks.due_from_peer(proposal.arrived).is_some(),
-        },
-        (Body::OpenSession(_) | Body::CloseSession(_) | Body::CloseFigures(_), _)
-        | (Body::Settle(_) | Body::DevicesLeft(_), Waiter::None) => true,
-        (Body::Subscribe(subscribe), _) => {
-            let is_one_of_many = |one: &log::Subscription| one.own_record;
-            subscribe.retained.is_empty() && !subscribe.subscriptions.iter().any(is_one_of_many)
-        }
-        // A handover that is behind, or sends one event in parts, has its next command ready.
-        (Body::Enqueue(enqueue), _) => {
-            let events = enqueue.upto.saturating_sub(enqueue.from);
-            events < TICK_EVENTS_MAX && enqueue.upto_client.is_empty()
-        }
-        _ => false,
+    match has_unknown_publisher(proposal) {
+        true => !proposal.is_slice() && ticks.due_from_peer(proposal.arrived).is_some(),
+        false => proposal.waits_for_tick(),
     }
 }
 
 /// A publish of another node waits only in a regular batch, because its client may send often.
-fn waits_for_late_batches(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
-    match is_publish(&proposal.command) && proposal.waiter.publisher().is_none() {
+fn waits_for_late_batches(proposal: &Queued<Box<Proposal>>) -> bool {
+    match has_unknown_publisher(proposal) {
         true => matches!(proposal.waiter, Waiter::Fixes { is_regular, .. } if is_regular),
-        false => waits_for_tick(proposal, ticks),
+        false => proposal.waits_for_tick(),
     }
+}
+
+fn has_unknown_publisher(proposal: &Proposal) -> bool {
+    is_publish(&proposal.command) && proposal.waiter.publisher().is_none()
 }
 
 /// Returns how many of the waiting commands fit into one entry: at least one.
@@ -288,11 +263,30 @@ mod tests {
     use super::*;
     use crate::session::ConnectionId;
     use crate::shards::fake_publisher::{publication, refusals, session};
+    use crate::shards::queue::queue;
+
+    #[test]
+    fn a_publish_of_another_node_waits_for_late_batches_only_in_a_regular_batch() {
+        for is_regular in [false, true] {
+            let proposal = Proposal {
+                command: log::command::Body::Fixes(log::Fixes::default()),
+                connection: None,
+                waiter: Waiter::Fixes {
+                    device: "bus".to_owned(),
+                    publisher: None,
+                    is_regular,
+                    done: oneshot::channel().0,
+                },
+            };
+            let queued = Queued::since(runtime::now(), Box::new(proposal), 0);
+            assert_eq!(waits_for_late_batches(&queued), is_regular);
+        }
+    }
 
     fn incoming(proposals: Vec<(Instant, Proposal)>) -> IncomingCommands {
         let boxed = |(arrived, proposal)| Queued::since(arrived, Box::new(proposal), 0);
         IncomingCommands {
-            queue: mpsc::channel(1).1,
+            queue: queue(1, 1, |_| false).1,
             proposals: proposals.into_iter().map(boxed).collect(),
             rounds: Arc::default(),
         }
