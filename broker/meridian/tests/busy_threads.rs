@@ -71,16 +71,10 @@ fn a_node_is_overloaded_while_many_clients_wait_for_its_threads() {
         let mut problems = node.server.node.cluster.problems.remedies().into_iter();
         problems.any(|one| one.code == "overloaded" && one.reason.contains("its processors"))
     };
-    let is_overloaded = || {
-        node.server
-            .node
-            .shards
-            .is_overloaded
-            .load(Ordering::Relaxed)
-    };
     assert!(becomes_true(TIMEOUT, is_reported));
-    assert!(is_overloaded());
+    let listeners_refuse = &node.server.node.shards.is_overloaded;
+    assert!(!listeners_refuse.load(Ordering::Relaxed));
     node.release.send(()).unwrap();
-    assert!(becomes_true(TIMEOUT, || !is_overloaded()));
+    assert!(becomes_true(TIMEOUT, || !is_reported()));
     node.stop();
 }

@@ -523,7 +523,7 @@ pub struct Shards {
     pub has_own_sinks: AtomicBool,
     /// The runtime that serves the clients. A simulation has none.
     pub client_threads: OnceLock<tokio::runtime::Handle>,
-    /// Whether clients have waited long in the last second, for room in a queue or for a thread.
+    /// Whether commands have waited long for room in a queue during the last second.
     pub is_overloaded: AtomicBool,
     overloads: Mutex<absence_delay::Overloads>,
     /// Whether all members are ready for log format 7.

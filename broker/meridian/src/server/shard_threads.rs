@@ -9,7 +9,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Starts the runtime of the shards. It has one thread less than that of the `clients`: on two
+/// Starts the runtime of the shards. It has one thread fewer than that of the `clients`: on two
 /// processors, two threads would mostly wake each other.
 ///
 /// # Errors
