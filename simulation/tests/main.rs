@@ -9,6 +9,7 @@ mod jobs;
 mod leaders;
 mod operators;
 mod outages;
+mod redelivery;
 mod rules;
 mod seeds;
 mod support;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use meridian_base::runtime;
 use meridian_shard::{Reply, log};
 use tokio::sync::{mpsc, watch};
@@ -24,8 +24,9 @@ use crate::router::ShardIndex;
 use crate::session::SharedDelivery;
 use crate::shards::Shards;
 
-/// Maximum number of returned messages in one batch.
-const BATCH_MAX: usize = 30;
+/// Maximum number of returned messages in one batch. Each batch waits for a commit, and a node that
+/// stops has only seconds for thousands of messages.
+const BATCH_MAX: usize = 512;
 /// Maximum number of messages waiting for redelivery. A closing connection waits for room. Other
 /// callers drop the message if there is none.
 const RETURNED_MAX: usize = 4096;
@@ -118,7 +119,7 @@ pub async fn run(
         let all = batch
             .into_iter()
             .map(|message| give_back(shards, shard, message, stopped.clone()));
-        join_all(all).map(|_| ()).boxed()
+        begin_in_order(all.map(|one| one.boxed()).collect()).boxed()
     });
     let mut blocked: BTreeSet<ShardIndex> = BTreeSet::new();
     loop {
@@ -145,6 +146,12 @@ pub async fn run(
             _ = stop.changed() => return,
         }
     }
+}
+
+/// Runs `steps` concurrently. `join_all` alone promises no order for more than 30 of them.
+async fn begin_in_order(mut steps: Vec<BoxFuture<'_, ()>>) {
+    steps.retain_mut(|step| step.now_or_never().is_none());
+    join_all(steps).await;
 }
 
 /// Commits a returned message to the log of `shard`, or to the next one if that shard is being
