@@ -32,6 +32,7 @@ use crate::support::{Growing, Logs, TS_MS, process, quick, record, records, unti
 fn options(kafka: &Kafka, prefix: &str) -> KafkaOptions {
     let mut options = KafkaOptions::new("lake", &kafka.servers());
     options.topic_prefix = format!("{prefix}.");
+    options.timeout = Duration::from_secs(10);
     options
 }
 
