@@ -54,6 +54,7 @@ static volatile uint64_t *page = nothing;
 static int ledger = -1;
 static char data[PATH_MAX], saved_links[PATH_MAX];
 static size_t data_length;
+static volatile int has_failed;
 
 static uint64_t get(enum slot slot) { return __atomic_load_n(&page[slot], __ATOMIC_RELAXED); }
 static void count(enum slot slot) { __atomic_fetch_add(&page[slot], 1, __ATOMIC_RELAXED); }
@@ -128,8 +129,14 @@ static int is_turn(enum slot slot, const char *path) {
     syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
     if (get(FAILED) == 0)
         __atomic_store_n(&page[FAILED_AT_NS], (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec, __ATOMIC_SEQ_CST);
+    has_failed = 1;
     count(FAILED);
     return 1;
+}
+
+/* An exit handler that is slow after a failed call, as that of RocksDB is during a compaction. */
+__attribute__((destructor)) static void delay_exit(void) {
+    if (has_failed) sleep(2);
 }
 
 /* ---- syncs ---- */

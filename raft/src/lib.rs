@@ -14,6 +14,7 @@
 mod attachment;
 mod codec;
 mod database;
+mod exit;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
@@ -40,6 +41,7 @@ pub use database::sections::Section;
 pub use database::space::{Measure, Space, SpaceLevel, Volume};
 pub use database::succession::{Lineage, Successor};
 pub use database::{OpenError, all_closed};
+pub use exit::exit_at_once;
 pub use group::{AnyGroup, DropError, Group, GroupOptions, OpenGroupError, generation_of};
 pub use long_work::{in_place, long_copy, long_work};
 pub use offline::backup::{ExportRows, LogReplay, Restoration, StoreMoment, export};

@@ -260,7 +260,7 @@ impl Drop for EndsWhenPanicking {
     fn drop(&mut self) {
         if std::thread::panicking() && world().is_none() {
             tracing::error!("A task of this node failed: ending the process");
-            std::process::exit(70);
+            meridian_raft::exit_at_once(70);
         }
     }
 }

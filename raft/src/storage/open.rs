@@ -17,6 +17,7 @@ use crate::database::log_move::{free_moved_rows, move_logs};
 use crate::database::space::{Measure, Space, Volume};
 use crate::database::writer::{LogTarget, Writer, compaction_trigger};
 use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
+use crate::exit::exit_at_once;
 use crate::log_files::{AppendOptions, LogAppender, Recovered};
 use crate::storage::open_checks::{self, engine_error};
 use crate::stored_log::{LogReader as _, LogUpdate};
@@ -63,7 +64,7 @@ impl Default for StorageOptions {
             fsync: true,
             on_failure: Arc::new(|reason| {
                 tracing::error!(reason, "The store failed: ending the process");
-                std::process::exit(74);
+                exit_at_once(74);
             }),
             min_free: None,
             memory_bytes_max: None,
