@@ -86,7 +86,7 @@ pub(super) async fn prepare(
         .copied()
         .filter(|&name| !existing.contains(name));
     let absent: Vec<&str> = absent.collect();
-    let refused = create(options, &admin, &absent).await?;
+    let TopicCreation { created, refused } = create(options, &admin, &absent).await?;
     let request_options = AdminOptions::new().request_timeout(Some(options.timeout));
     let is_created = refused.len() < absent.len();
     let known_after = if is_created {
@@ -95,7 +95,7 @@ pub(super) async fn prepare(
         NEW_TOPIC_DELAY
     };
     let deadline = Instant::now() + known_after.min(options.timeout / 2);
-    let found = loop {
+    let mut found = loop {
         let found = describe(&admin, &request_options, &names).await?;
         // The topic was just created, and this broker does not know it yet.
         let awaited = |&name: &&str| !found.contains_key(name) && !refused.contains_key(name);
@@ -104,11 +104,17 @@ pub(super) async fn prepare(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    let visible = if found.len() < names.len() {
-        cluster::topics(options).await?
-    } else {
-        BTreeSet::new()
-    };
+    let mut visible = BTreeSet::new();
+    if found.len() < names.len() {
+        visible = cluster::topics(options).await?;
+        // A topic that has only just become visible must not look like one without a right.
+        found.extend(describe(&admin, &request_options, &names).await?);
+    }
+    if let Some(topic) = created.iter().find(|&topic| !found.contains_key(topic)) {
+        return Err(SinkError::Retry(format!(
+            "Kafka has created the topic {topic}, but does not describe it yet: try again"
+        )));
+    }
     let unusable = |topic: &str, rights: &str| {
         if visible.contains(topic) {
             return lacks_right("DescribeConfigs", &format!("the topic {topic}"));
@@ -122,15 +128,7 @@ pub(super) async fn prepare(
     };
     let settings = found.get(&cursors);
     let settings = settings.ok_or_else(|| unusable(&cursors, "Read, Write and DescribeConfigs"))?;
-    let policy = settings
-        .get("cleanup.policy")
-        .and_then(|p| p.value.as_deref());
-    if policy != Some("compact") {
-        return Err(SinkError::Blocked(format!(
-            "the topic {cursors} has cleanup.policy={}, which deletes cursors: set it to compact",
-            policy.unwrap_or_default()
-        )));
-    }
+    check_compacted(&cursors, settings)?;
     let limits = events.iter().map(|name| {
         let limits = found.get(name).map(TopicLimits::of);
         limits.ok_or_else(|| unusable(name, "Write and DescribeConfigs"))
@@ -138,14 +136,32 @@ pub(super) async fn prepare(
     Ok(limits.collect())
 }
 
-/// Creates topics. Returns those that Kafka refused to create, with the reason.
+fn check_compacted(cursors: &str, settings: &ConfigResource) -> Result<(), SinkError> {
+    let policy = settings.get("cleanup.policy");
+    match policy.and_then(|policy| policy.value.as_deref()) {
+        Some("compact") => Ok(()),
+        policy => Err(SinkError::Blocked(format!(
+            "the topic {cursors} has cleanup.policy={}, which deletes cursors: set it to compact",
+            policy.unwrap_or_default()
+        ))),
+    }
+}
+
+/// The result of a request to create topics. It omits the topics that existed before.
+#[derive(Default)]
+struct TopicCreation {
+    created: Vec<String>,
+    /// The topics that Kafka refused to create, with the reason.
+    refused: BTreeMap<String, RDKafkaErrorCode>,
+}
+
 async fn create(
     options: &KafkaOptions,
     admin: &AdminClient<Quiet>,
     names: &[&str],
-) -> Result<BTreeMap<String, RDKafkaErrorCode>, SinkError> {
+) -> Result<TopicCreation, SinkError> {
     if names.is_empty() {
-        return Ok(BTreeMap::new());
+        return Ok(TopicCreation::default());
     }
     let cursors = options.cursors_topic();
     let copies = options.replication.unwrap_or(BY_THE_CLUSTER);
@@ -166,18 +182,21 @@ async fn create(
         .operation_timeout(Some(options.timeout));
     let made = admin.create_topics(&topics, &until_made).await;
     let made = made.map_err(|error| sink_error("could not create the topics", &error))?;
-    refused(options, made)
+    read_creation(options, made)
 }
 
-/// Logs the created topics. Returns the topics that Kafka refused to create, with the reason.
-fn refused(
+/// Sorts the answers of Kafka, and logs the created topics.
+fn read_creation(
     options: &KafkaOptions,
     made: Vec<TopicResult>,
-) -> Result<BTreeMap<String, RDKafkaErrorCode>, SinkError> {
-    let mut refused = BTreeMap::new();
+) -> Result<TopicCreation, SinkError> {
+    let mut creation = TopicCreation::default();
     for made in made {
         match made {
-            Ok(topic) => tracing::info!(sink = %options.sink, topic, "Created a topic"),
+            Ok(topic) => {
+                tracing::info!(sink = %options.sink, topic, "Created a topic");
+                creation.created.push(topic);
+            }
             Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
             // The topic may exist all the same. If not, the check of its settings in `prepare`
             // reports it.
@@ -188,7 +207,7 @@ fn refused(
                 | RDKafkaErrorCode::InvalidTopic
                 | RDKafkaErrorCode::PolicyViolation),
             )) => {
-                refused.insert(topic, error);
+                creation.refused.insert(topic, error);
             }
             Err((topic, error)) => {
                 return Err(SinkError::Retry(format!(
@@ -197,7 +216,7 @@ fn refused(
             }
         }
     }
-    Ok(refused)
+    Ok(creation)
 }
 
 /// Reads the limits of existing topics. Omits a topic if the broker does not know it.

@@ -62,11 +62,10 @@ async fn until_lacking(options: &KafkaOptions, right_on: Option<(&str, &str)>) {
     panic!("expected {right_on:?}: {last}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_missing_right_is_named_and_foreign_topics_need_few_rights() {
-    let (kafka, restricted) = shared_with_rights();
+/// The options of a sink that logs in at the port `restricted`.
+fn restricted_options(restricted: u16, topic_prefix: &str) -> KafkaOptions {
     let mut options = KafkaOptions::new("lake", &format!("127.0.0.1:{restricted}"));
-    options.topic_prefix = "foreign.".into();
+    options.topic_prefix = topic_prefix.into();
     options.timeout = Duration::from_secs(20);
     for (name, value) in [
         ("security.protocol", "sasl_plaintext"),
@@ -76,6 +75,33 @@ async fn each_missing_right_is_named_and_foreign_topics_need_few_rights() {
     ] {
         options.property(name, value).unwrap();
     }
+    options
+}
+
+/// To a user that may only create it, a new topic looks as it does on a slow cluster.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_is_unknown_just_after_its_creation_gets_a_second_attempt() {
+    let (kafka, restricted) = shared_with_rights();
+    let options = restricted_options(restricted, "unseen.");
+    acl(&kafka, "--add --topic unseen.cursors --operation Create");
+    for attempt in 0.. {
+        match write(&options).await {
+            Err(SinkError::Retry(reason)) if reason.contains("created the topic unseen.") => break,
+            // The broker has not applied the new right yet, or is busy.
+            Err(SinkError::Blocked(reason)) if reason.contains("TopicAuthorizationFailed") => {}
+            Err(SinkError::Retry(_)) => {}
+            answer => panic!("{answer:?}"),
+        }
+        assert!(attempt < 200, "Kafka never creates the topic");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    until_lacking(&options, Some(("no right", "the topic unseen.cursors"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_missing_right_is_named_and_foreign_topics_need_few_rights() {
+    let (kafka, restricted) = shared_with_rights();
+    let options = restricted_options(restricted, "foreign.");
     let mut transactional = options.clone();
     transactional.transactional = true;
     until_lacking(
