@@ -1,5 +1,6 @@
 //! Transfers of the leadership, in simulated time.
 
+use futures::FutureExt as _;
 use meridian_proto::NodeId;
 use meridian_shard::META_GROUP;
 use meridian_simulation::sim::{MS, SECOND, Sim, SimRuntime};
@@ -29,5 +30,37 @@ fn a_restarted_node_takes_over_an_idle_group_without_an_election_timeout() {
     assert_eq!(leader(&cluster, META_GROUP).id.0, successor);
     let took = sim.now() - begun;
     assert!(took < 200 * MS, "{took} ns");
+    cluster.end();
+}
+
+#[test]
+fn a_probe_outlasts_a_transfer_of_the_leadership_but_not_the_loss_of_the_majority() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = environment(&sim).cluster;
+    let node = leader(&cluster, META_GROUP);
+    let (id, readiness) = (node.id.0, node.cluster.readiness.clone());
+    let probe_when_unready = || {
+        sim.run_until(sim.now() + WAIT_MAX, || readiness.not_ready().is_some());
+        assert!(readiness.not_ready().is_some());
+        let (readiness, begun) = (readiness.clone(), sim.now());
+        let answer = call(&sim, id, async move { readiness.probe().await });
+        assert!(sim.now() - begun < SECOND);
+        answer.map(|not_ready| not_ready.code())
+    };
+    for node in cluster.ids {
+        cluster.disks.slow(*node, 50 * MS);
+    }
+    let successor = NodeId(cluster.others(id).next().unwrap());
+    let transfer = async move {
+        let group = node.cluster.meta.group();
+        group.transfer_leader(successor).await.unwrap();
+    };
+    sim.spawn(id, transfer.boxed());
+    assert_eq!(probe_when_unready(), None);
+    for other in cluster.others(id) {
+        cluster.crash(other);
+    }
+    assert_eq!(probe_when_unready(), Some("no_leader"));
     cluster.end();
 }

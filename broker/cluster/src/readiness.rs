@@ -38,6 +38,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LINKS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the leaders may take to move, before a node that cannot serve disconnects its clients.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a probe waits for a new leader. Kubernetes gives a probe 1 s by default.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads the parts on which the readiness of this node depends, and changes none of them.
 pub struct Readiness {
@@ -152,6 +155,19 @@ impl Readiness {
     #[must_use]
     pub fn not_strictly_ready(&self) -> Option<NotReady> {
         self.not_ready_except(|_| false)
+    }
+
+    /// The result of [`Readiness::not_ready`] for a load balancer. While a leadership is
+    /// transferred, all nodes lack that leader for a moment, and the probe waits as clients do.
+    pub async fn probe(&self) -> Option<NotReady> {
+        let mut not_ready = None;
+        let deadline = runtime::now() + PROBE_TIMEOUT;
+        let _is_settled = runtime::poll_until(deadline, PROBE_POLL_INTERVAL, || {
+            not_ready = self.not_ready();
+            !matches!(not_ready, Some(NotReady::NoLeader { .. }))
+        })
+        .await;
+        not_ready
     }
 
     fn not_ready_except(&self, is_excused: impl Fn(&Shard) -> bool) -> Option<NotReady> {

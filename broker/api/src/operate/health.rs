@@ -63,7 +63,7 @@ pub(crate) async fn ready(
 ) -> Result<impl IntoResponse, HttpProblem> {
     let not_ready = match parameters.boolean("strict")? {
         Some(true) => api.node.cluster.readiness.not_strictly_ready(),
-        _ => api.node.cluster.readiness.not_ready(),
+        _ => api.node.cluster.readiness.probe().await,
     };
     Ok(readiness(&api.node, not_ready))
 }
@@ -86,7 +86,7 @@ pub(crate) async fn ready_in_order(State(api): ApiState) -> impl IntoResponse {
         node.cluster.uptime() >= REACH_TIMEOUT && node.cluster.readiness.lacks_nodes();
     // A node that stands by may do so for years.
     in_order(
-        readiness(node, node.cluster.readiness.not_ready()),
+        readiness(node, node.cluster.readiness.probe().await),
         lacks_nodes || node.cluster.meta.is_standby(),
     )
 }
