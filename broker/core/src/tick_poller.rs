@@ -3,8 +3,8 @@
 //! `socket ─► **tick poller** ─► connection`.
 //!
 //! A position waits for the tick anyway. If it waits in the kernel, it wakes no thread, and the
-//! code that reads it is in the processor's cache from the position before. The poller is a second
-//! runtime without tasks: the connections stay in the first one, and only their sockets move.
+//! code that reads it is in the processor's cache from the position before. The poller is a runtime
+//! without tasks: the connections stay in the runtime of the clients, and only their sockets move.
 
 use std::io;
 use std::sync::{Arc, OnceLock};

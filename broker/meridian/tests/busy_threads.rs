@@ -72,8 +72,13 @@ fn a_node_is_overloaded_while_many_clients_wait_for_its_threads() {
         problems.any(|one| one.code == "overloaded" && one.reason.contains("its processors"))
     };
     assert!(becomes_true(TIMEOUT, is_reported));
-    let listeners_refuse = &node.server.node.shards.is_overloaded;
+    let listeners_refuse = &node.server.node.shards.have_full_queues;
     assert!(!listeners_refuse.load(Ordering::Relaxed));
+    let settings = log::Settings {
+        offline_after_silence_ms: Some(60_000),
+        ..Default::default()
+    };
+    assert!(node.server.node.shards.own_absence_delay_ms(&settings) > 4000);
     node.release.send(()).unwrap();
     assert!(becomes_true(TIMEOUT, || !is_reported()));
     node.stop();

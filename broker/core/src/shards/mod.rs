@@ -524,7 +524,7 @@ pub struct Shards {
     /// The runtime that serves the clients. A simulation has none.
     pub client_threads: OnceLock<tokio::runtime::Handle>,
     /// Whether commands have waited long for room in a queue during the last second.
-    pub is_overloaded: AtomicBool,
+    pub have_full_queues: AtomicBool,
     overloads: Mutex<absence_delay::Overloads>,
     /// Whether all members are ready for log format 7.
     pub have_format_7: AtomicBool,
@@ -548,7 +548,7 @@ impl Shards {
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
             client_threads: OnceLock::new(),
-            is_overloaded: AtomicBool::new(false),
+            have_full_queues: AtomicBool::new(false),
             overloads: Mutex::default(),
             have_format_7: AtomicBool::new(false),
             questions,

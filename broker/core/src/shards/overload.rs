@@ -55,7 +55,7 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
         let longest = waits.max_by_key(|wait| wait.time);
         let longest = longest.filter(|wait| wait.time >= QUEUE_LATENCY_MAX);
         // Busy threads slow a listener down by themselves, so it need not refuse clients for them.
-        (shards.is_overloaded).store(longest.is_some(), Ordering::Relaxed);
+        (shards.have_full_queues).store(longest.is_some(), Ordering::Relaxed);
         let is_overloaded = longest.is_some() || clients_wait_for_threads(&shards).await;
         if is_overloaded != std::mem::replace(&mut was_overloaded, is_overloaded) {
             streak = 0;

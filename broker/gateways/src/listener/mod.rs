@@ -209,7 +209,7 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
         };
         spare.renew();
         let since = Instant::now();
-        let is_overloaded = (acceptor.broker.shards.is_overloaded).load(Ordering::Relaxed);
+        let is_overloaded = (acceptor.broker.shards.have_full_queues).load(Ordering::Relaxed);
         let slot = queue.admit(is_overloaded, since).and_then(|()| {
             let mut slot = acceptor.shared_limits.slots.take()?;
             if !acceptor.proxy_protocol {

@@ -97,7 +97,7 @@ impl Tracking {
     /// each move looks like one for a late fix.
     fn may_await_fixes(&self, device: &str) -> bool {
         // Fixes that wait for room in a queue are noted nowhere.
-        self.shards.is_overloaded.load(Ordering::Relaxed)
+        self.shards.have_full_queues.load(Ordering::Relaxed)
             || (self.shards.iter()).any(|shard| shard.has_fixes_under_way(device))
             || self.redirects.has(device)
     }
