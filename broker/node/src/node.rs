@@ -211,18 +211,19 @@ impl Node {
             runtime::sleep(Duration::from_millis(20)).await;
         }
         // The connections have returned what the members of shared subscriptions did not
-        // acknowledge. A member that is offline, or on another node, is to get it.
+        // acknowledge. A member that is offline, or on another node, is to get it. These messages
+        // get nearly all the time, because a store that is not closed in order loses nothing.
         let redeliveries = &self.broker.dispatch.redeliveries;
-        let pending = redeliveries.drained(half_of_the_rest()).await;
+        let returned_by = deadline - deadline.saturating_duration_since(runtime::now()) / 8;
+        let billed =
+            (self.tenant_bill).save_last(&self.broker, &self.cluster.meta, half_of_the_rest());
+        let (pending, ()) = futures::future::join(redeliveries.drained(returned_by), billed).await;
         if pending > 0 {
             tracing::warn!(
                 messages = pending,
                 "Stopping before all unacknowledged messages of shared subscriptions were in the log: the rest is lost"
             );
         }
-        self.tenant_bill
-            .save_last(&self.broker, &self.cluster.meta, half_of_the_rest())
-            .await;
         self.stop.send_replace(true);
         if let Some(storage) = self.cluster.groups.backend.storage() {
             storage.stop_waiting();
