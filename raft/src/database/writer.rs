@@ -27,8 +27,8 @@ use crate::stored_log::LogUpdate;
 const WAITING_MAX: usize = 4096;
 /// Maximum of submissions in one flush.
 const BATCH_MAX: usize = 1024;
-/// Time that a flush waits for more submissions if the previous flush had more than one. So busy
-/// groups share a flush, and a lone append never waits.
+/// Time that a flush waits for more submissions if it has fewer than the previous flush. So busy
+/// groups share a flush. A lone group does not wait, nor do groups that submit together.
 const BATCH_DELAY: Duration = Duration::from_micros(200);
 /// A batch is closed at this number of bytes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
@@ -86,7 +86,7 @@ impl Writer {
     fn run(mut self, mut submissions: mpsc::Receiver<WriteSubmission>) {
         let flushes = metrics::counter!("meridian_raft_flushes_total");
         let flush_seconds = metrics::histogram!("meridian_raft_flush_seconds");
-        let (mut busy, mut bytes) = (false, 0);
+        let (mut expected, mut bytes) = (0, 0);
         loop {
             if let Err(error) = self.compact(&submissions, bytes) {
                 return self.report(&error);
@@ -96,7 +96,7 @@ impl Writer {
             };
             bytes = size(&first);
             let mut round = vec![first];
-            if busy {
+            if round.len() + submissions.len() < expected {
                 std::thread::sleep(BATCH_DELAY);
             }
             while round.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
@@ -106,7 +106,7 @@ impl Writer {
                 bytes += size(&next);
                 round.push(next);
             }
-            busy = round.len() > 1;
+            expected = round.len();
             if let LogTarget::Files(appender) = &mut self.target
                 && round.iter().any(|submission| submission.changes.is_empty())
             {

@@ -46,8 +46,10 @@ struct RoundsState {
 
 #[derive(Debug, Default, Clone, Copy)]
 enum RoundsPhase {
-    /// No rounds, while the rate without them is measured.
+    /// No rounds. A load may begin in the middle of this sample, so its rate is not compared.
     #[default]
+    Sparse,
+    /// No rounds, while the rate without them is measured.
     Measuring,
     /// Rounds on trial. `without` is the rate before, publishes a second.
     Trying { without: f64 },
@@ -115,7 +117,8 @@ impl RoundsPhase {
             RoundsPhase::Trying { .. } => RoundsPhase::Kept { until },
             RoundsPhase::Kept { until } if is_dense && now < until => self,
             RoundsPhase::Dropped { until } if now < until => self,
-            _ => RoundsPhase::Measuring,
+            _ if is_dense => RoundsPhase::Measuring,
+            _ => RoundsPhase::Sparse,
         }
     }
 }
@@ -179,6 +182,16 @@ mod tests {
         let four = |waits| (if waits { MS } else { MS / 3 }, 4, 1);
         let share = share_in_rounds(&rounds, &mut now, four);
         assert!(share > 0.0 && share < 0.06, "{share}");
+    }
+
+    #[test]
+    fn the_beginning_of_a_load_does_not_count_as_its_rate_without_rounds() {
+        let (rounds, mut now) = (Rounds::default(), Instant::now());
+        rounds.begin_entry(1, None, now);
+        now += 70 * MS;
+        let four = |waits| (if waits { MS } else { MS / 3 }, 4, 1);
+        let share = share_in_rounds(&rounds, &mut now, four);
+        assert!(share < 0.06, "{share}");
     }
 
     #[test]
