@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 
 use rocksdb::{
-    ColumnFamilyDescriptor, ColumnFamilyRef, DB, DBCompressionType, DBRecoveryMode, Options,
+    BlockBasedOptions, ColumnFamilyDescriptor, ColumnFamilyRef, DB, DBCompressionType,
+    DBRecoveryMode, Options,
 };
 use rustix::process::{Resource, getrlimit};
 
@@ -25,6 +26,8 @@ const MEMORY_TABLE_BLOCK_BYTES: usize = 512 << 10;
 const MEMORY_TABLE_PERCENT: RangeInclusive<usize> = 75..=100;
 /// A process that may use this much memory gets larger memory tables.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
+/// With so many bits for each key, a Bloom filter lets 1 % of the absent keys pass.
+const FILTER_BITS: f64 = 10.0;
 
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +82,14 @@ fn column_options(name: &str, memory_bytes_max: Option<u64>, table_percent: usiz
     options.set_write_buffer_size(table_bytes / 100 * table_percent);
     options.set_arena_block_size(MEMORY_TABLE_BLOCK_BYTES);
     options.set_max_write_buffer_number(tables_max);
+    if name == COLUMNS[Family::State as usize] {
+        // Readers of the history ask for many absent keys, and each new table spans all keys.
+        let mut tables = BlockBasedOptions::default();
+        tables.set_bloom_filter(FILTER_BITS, false);
+        options.set_block_based_table_factory(&tables);
+        // Filters stay in memory, so the last level, which has most of the keys, gets none.
+        options.set_optimize_filters_for_hits(true);
+    }
     if name == COLUMNS[Family::Events as usize] {
         // Each new table has events of all groups, so it overlaps the whole next level. If that is
         // small, little is written again, and its tables move further down without being read.
@@ -123,4 +134,28 @@ pub(crate) fn database_options() -> Options {
 fn open_tables_max() -> i32 {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     i32::try_from(files / 4).unwrap_or(512).clamp(32, 512)
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+    use super::*;
+
+    #[test]
+    fn the_search_for_an_absent_row_reads_at_most_the_oldest_table() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = DB::open_cf_descriptors(&database_options(), &folder, columns(None)).unwrap();
+        let state = column_of(&db, Family::State);
+        for _ in 0..3 {
+            db.put_cf(&state, "a", "first").unwrap();
+            db.put_cf(&state, "z", "last").unwrap();
+            db.flush_cf(&state).unwrap();
+        }
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counters = PerfContext::default();
+        counters.reset();
+        assert_eq!(db.get_cf(&state, "m").unwrap(), None);
+        assert_eq!(counters.metric(PerfMetric::BlockReadCount), 1);
+    }
 }

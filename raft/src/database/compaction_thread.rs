@@ -9,8 +9,9 @@ use std::{io, thread};
 
 use rustix::process::{getpriority_process, setpriority_process};
 
-/// Added to the nice value. The thread then gets a tenth of a core that another thread wants.
-const NICE_INCREMENT: i32 = 10;
+/// Added to the nice value. The thread then gets a quarter of a core that another thread wants.
+/// With a tenth, it falls behind on full processors, and each read must open more and more tables.
+const NICE_INCREMENT: i32 = 5;
 
 /// Starts the thread, which all stores of the process share. Call this before a store is opened,
 /// because RocksDB would otherwise start the thread itself.
@@ -58,7 +59,7 @@ mod tests {
         let own = getpriority_process(None).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let _storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
-        assert_eq!(nice_values("rocksdb:low"), [(own + 10).min(19)]);
+        assert_eq!(nice_values("rocksdb:low"), [(own + 5).min(19)]);
         assert_eq!(nice_values("rocksdb:high"), [own]);
         assert_eq!(getpriority_process(None).unwrap(), own);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meridian_shard::{Reply, log};
 use prost::Message as _;
 
+use super::closing_pace::ClosingPace;
 use super::{HistoryKeeper, next_round};
 use crate::shards::Shard;
 
@@ -20,11 +21,6 @@ const VISITED_MAX: usize = 250;
 /// A command is complete with so many devices or figures of fences, or with so many bytes.
 const CLOSED_MAX: usize = 250;
 const COMMAND_BYTES_MAX: usize = 256 << 10;
-/// While a fleet drives, the devices of a shard are closed in about so many small commands, with a
-/// pause after each. That takes minutes, and leaves the processors to the positions in between.
-const PACED_COMMANDS: usize = 2000;
-const PACED_DEVICES_MIN: usize = 8;
-const PACE_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
     let mut summed_at = None;
@@ -57,6 +53,7 @@ async fn close_devices(
     now_ms: i64,
 ) -> usize {
     let (mut after, mut count) = (Some(String::new()), 0);
+    let mut pace = ClosingPace::new(rules.period_ms);
     while let Some(behind) = after {
         let mut due;
         (due, after) = match shard.replica() {
@@ -65,7 +62,7 @@ async fn close_devices(
         };
         while !due.is_empty() {
             let needs_others = due.iter().any(|(_, has_moved)| *has_moved);
-            let devices_max = wait_for_pace(shard).await;
+            let devices_max = pace.next_step(shard, due.len().min(CLOSED_MAX)).await;
             let mut close = next_command(shard);
             let calculated = keeper.calculate((shard, needs_others), move |history, own| {
                 let mut bytes = 0;
@@ -92,16 +89,6 @@ async fn close_devices(
         tokio::task::yield_now().await;
     }
     count
-}
-
-/// Returns the number of devices for the next command, when it is due.
-async fn wait_for_pace(shard: &Shard) -> usize {
-    if !shard.ticks.are_on() {
-        return CLOSED_MAX;
-    }
-    meridian_base::runtime::sleep(PACE_DELAY).await;
-    let devices = shard.replica().map_or(0, |state| state.positions().len());
-    (devices / PACED_COMMANDS).clamp(PACED_DEVICES_MIN, CLOSED_MAX)
 }
 
 async fn sum_fences(keeper: &HistoryKeeper, shard: &Shard, mut outdated: Vec<i64>) {

@@ -5,6 +5,7 @@
 //! new leader goes on without knowing what the old one was doing.
 
 mod closing;
+mod closing_pace;
 mod day_copy;
 mod import;
 mod lacking_days;
