@@ -35,6 +35,8 @@ use crate::tenant_bill::TenantBill;
 
 /// How long a node that stops waits for the cluster to store its last entries of the audit log.
 const LAST_AUDIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// After its connections, a node that stops keeps this fraction (1/n) of its time for the store.
+const STORE_CLOSE_DIVISOR: u32 = 8;
 
 /// Options of a node; the configuration file documents them.
 pub struct NodeOptions {
@@ -214,7 +216,8 @@ impl Node {
         // acknowledge. A member that is offline, or on another node, is to get it. These messages
         // get nearly all the time, because a store that is not closed in order loses nothing.
         let redeliveries = &self.broker.dispatch.redeliveries;
-        let returned_by = deadline - deadline.saturating_duration_since(runtime::now()) / 8;
+        let rest = deadline.saturating_duration_since(runtime::now());
+        let returned_by = deadline - rest / STORE_CLOSE_DIVISOR;
         let billed =
             (self.tenant_bill).save_last(&self.broker, &self.cluster.meta, half_of_the_rest());
         let (pending, ()) = futures::future::join(redeliveries.drained(returned_by), billed).await;

@@ -49,12 +49,12 @@ impl ClosingPace {
     /// The pause before the next step, and the devices of that step. The shard has `all` devices.
     fn plan(&self, last_step: Duration, due: usize, all: usize) -> (Duration, usize) {
         let for_each_device = self.budget.div_f64(all.max(1) as f64);
-        let in_time = (last_step + STEP_DELAY_MIN).div_duration_f64(for_each_device);
-        let least = (all / STEPS)
+        let devices_for_budget = (last_step + STEP_DELAY_MIN).div_duration_f64(for_each_device);
+        let devices_min = (all / STEPS)
             .max(STEP_DEVICES_MIN)
-            .max(in_time.ceil() as usize);
+            .max(devices_for_budget.ceil() as usize);
         // A small rest would wait for a commit of its own.
-        let devices = due / (due / least).max(1);
+        let devices = due / (due / devices_min).max(1);
         let left = (for_each_device.mul_f64(devices as f64)).saturating_sub(last_step);
         let pause = (last_step * PAUSE_FACTOR).min(left).max(STEP_DELAY_MIN);
         (pause, devices)
