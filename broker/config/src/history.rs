@@ -28,8 +28,9 @@ keys! {
     pub struct FiguresConfig {
         /// Length of the periods for which distances and stays are summed up.
         every: Duration = Key::parsed("`15m`, `30m`, `1h`", period_named).or("1h"),
-        /// The figures of a period are sent this long after its end. Positions that come later
-        /// cause a new revision.
+        /// The figures of a period are due this long after its end. Those of a large fleet can take
+        /// half a period more, or longer on full processors. Positions that come later cause a new
+        /// revision.
         final_after: Duration = Key::measured(&DURATION, Duration::ZERO..=DAY).or("5m"),
     }
 }
