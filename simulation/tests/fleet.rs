@@ -35,6 +35,8 @@ struct Observations {
     stored: u16,
     /// The trackers have left the region `eu`.
     are_abroad: bool,
+    /// The clocks of the trackers are so far ahead of the simulation.
+    clock_offset_ms: i64,
 }
 
 struct Fleet {
@@ -191,7 +193,7 @@ async fn track(
                 let position = |age: u16| {
                     id += 1;
                     let at = now - interval * Nanos::from(age) / Nanos::from(count);
-                    let ts = EPOCH_MS + (at / MS) as i64;
+                    let ts = EPOCH_MS + seen.clock_offset_ms + (at / MS) as i64;
                     let lat = 50.0 + f64::from(id) / 1000.0;
                     let fix = format!(r#"{{"ts":{ts},"lat":{lat:.3},"lon":25}}"#);
                     waiting.push_back(now);

@@ -1,5 +1,7 @@
 //! Batch ticks: the commands of a fleet share few entries, and are answered soon.
 
+use meridian_shard::history::DEFAULT_RULES;
+
 use super::*;
 
 fn set_clocks(sim: &Sim, wall_offsets_ms: [i64; 3]) {
@@ -124,4 +126,25 @@ fn a_client_that_waits_for_each_answer_waits_for_no_batch_of_the_fleet() {
         assert!(mean < 12 * MS, "{mean} ns at node {node}");
         fleet.end(SECOND);
     }
+}
+
+#[test]
+fn the_figures_of_a_driving_fleet_are_closed_in_small_steps() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    // The simulation begins at a full hour. The figures of the hour before are due 25 s later,
+    // when no device has sent a position of that hour for 10 s.
+    let offset_ms = DEFAULT_RULES.final_after_ms - 25_000;
+    set_clocks(&sim, [offset_ms; 3]);
+    let environment = environment_with(&sim, Layout::with_region("eu"));
+    let fleet = Fleet::connect(environment, 96, THREE_NODES, 200 * MS);
+    fleet.seen.lock().clock_offset_ms = -60_000;
+    fleet.run(SECOND);
+    fleet.seen.lock().clock_offset_ms = offset_ms;
+    sim.run_until(30 * SECOND, || false);
+    let mut closed = fleet.events();
+    closed.retain(|event| matches!(event.body, Some(Body::Figures(_))));
+    let steps = closed.chunk_by(|before, next| before.at_ms == next.at_ms);
+    assert_eq!(Vec::from_iter(steps.map(<[_]>::len)), [8; 12]);
+    fleet.end(SECOND);
 }
