@@ -28,6 +28,10 @@ const MEMORY_TABLE_PERCENT: RangeInclusive<usize> = 75..=100;
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 /// With so many bits for each key, a Bloom filter lets 1 % of the absent keys pass.
 const FILTER_BITS: f64 = 10.0;
+/// New tables of events wait for a compaction until there are so many, or until they have 256 MiB.
+/// Each has events of all groups, so a compaction writes the whole next level again. A busy shard
+/// purges its events within minutes, and a late compaction finds many of them deleted.
+const EVENT_TABLES_PER_COMPACTION: i32 = 12;
 
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,9 +95,10 @@ fn column_options(name: &str, memory_bytes_max: Option<u64>, table_percent: usiz
         options.set_optimize_filters_for_hits(true);
     }
     if name == COLUMNS[Family::Events as usize] {
-        // Each new table has events of all groups, so it overlaps the whole next level. If that is
-        // small, little is written again, and its tables move further down without being read.
-        options.set_max_bytes_for_level_base(48 << 20);
+        options.set_level_zero_file_num_compaction_trigger(EVENT_TABLES_PER_COMPACTION);
+        options.set_level_zero_slowdown_writes_trigger(3 * EVENT_TABLES_PER_COMPACTION);
+        options.set_level_zero_stop_writes_trigger(5 * EVENT_TABLES_PER_COMPACTION);
+        // A small table has the events of one group, so it moves further down without being read.
         options.set_target_file_size_base(16 << 20);
     }
     options
@@ -157,5 +162,21 @@ mod tests {
         counters.reset();
         assert_eq!(db.get_cf(&state, "m").unwrap(), None);
         assert_eq!(counters.metric(PerfMetric::BlockReadCount), 1);
+    }
+
+    #[test]
+    fn new_tables_of_events_are_merged_only_when_there_are_twelve() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = DB::open_cf_descriptors(&database_options(), &folder, columns(None)).unwrap();
+        let events = column_of(&db, Family::Events);
+        let tables_after_flush = |offset: u8| {
+            db.put_cf(&events, [b'a', offset], "event").unwrap();
+            db.put_cf(&events, [b'b', offset], "event").unwrap();
+            db.flush_cf(&events).unwrap();
+            db.wait_for_compact(&Default::default()).unwrap();
+            db.live_files().unwrap().len()
+        };
+        let tables = Vec::from_iter((0..12).map(tables_after_flush));
+        assert_eq!(tables, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1]);
     }
 }
