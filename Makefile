@@ -24,6 +24,8 @@ CHAOS = $(BUILT)/debug/meridian-chaos --program $(BUILT)/debug/meridian --rate $
 	--seed $(or $(SEED),1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(REPORT),--report $(REPORT))
 # With the profile and the features of the tests, so that nothing is compiled twice.
 BUILD_CHAOS := scripts/cargo-compile test --locked --quiet --no-run --workspace --test tests --test campaigns
+BUILD_OPTIMISED := scripts/cargo-compile build --locked --profile bench --workspace \
+	--bin meridian --bin meridian-bench --bin meridian-chaos
 # The traces of `make bench-traces`, and the program that replays them.
 TRACES ?= liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
 REPLAY := cargo test --locked --profile bench -p meridian --test tests --
@@ -34,7 +36,7 @@ SELECTED := grep ': test$$' || { echo "no test was found with the name in the Ma
 unexport TARGET SECONDS
 
 .PHONY: help run check test nightly lint unit interop mixed-cluster simulate simulate-light \
-	simulate-fleet optimised bench bench-traces fuzz chaos release package fmt clean
+	simulate-fleet optimised pgo bench bench-traces fuzz chaos release package fmt clean
 
 help: ## lists the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -96,8 +98,11 @@ simulate-fleet: ## jobs, rules, tables and consumers while leaders fail; SEEDS=0
 
 optimised: ## the programs for benchmarks, in target/release, without link-time optimisation
 	@scripts/setup
-	@scripts/cargo-compile build --locked --profile bench --workspace \
-		--bin meridian --bin meridian-bench --bin meridian-chaos
+	@scripts/pgo-build reuse bench $(BUILD_OPTIMISED)
+
+pgo: ## the same after a training run, by which the compiler optimises them like a release
+	@scripts/setup
+	@scripts/pgo-build train bench $(BUILD_OPTIMISED)
 
 bench: optimised ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests
@@ -130,9 +135,10 @@ chaos: ## faults on real nodes; CAMPAIGN="kill-all power-cut" ROUNDS=20 RATE=100
 		$(if $(CHAOS_LIGHT),$(CHAOS) --light $(CHAOS_LIGHT) || failed=1;) \
 		exit $$failed
 
-release: ## the program as it is released, target/release/meridian; takes long the first time
+release: ## the program as it is released, target/release/meridian; takes up to an hour
 	@scripts/setup
-	@scripts/cargo-release build --release --bin meridian
+	@scripts/pgo-build train release scripts/cargo-release build --release \
+		--bin meridian --bin meridian-bench
 
 package: ## the release as a Debian package, a tar archive and a container image, in target/package
 	@scripts/setup --package

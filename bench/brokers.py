@@ -189,6 +189,9 @@ def servers(ports: list[int], http_ports: list[int]) -> Iterator[Servers]:
         started = Servers(pathlib.Path(folder), ports, http_ports)
         try:
             yield started
+            # The program that scripts/pgo-build trains writes its counts only when it ends itself.
+            if "LLVM_PROFILE_FILE" in os.environ:
+                started.shut_down()
         finally:
             for process in started.processes:
                 process.kill()
