@@ -1,22 +1,40 @@
-//! Limits the handshakes under way, so that no address can use them all up.
+//! Limits the handshakes under way. Stalled ones keep no client out, and slow ones still end.
 //!
-//! `slot ─► **turn** ─► TLS, WebSocket ─► connection`. When all turns are taken, a new connection
-//! takes one from the address that has most of them. If its own address has fewer, it gets the turn
-//! at once. Otherwise it waits until the oldest of those handshakes has had its time. A healthy
-//! handshake takes a few round trips, so eviction hits stalled ones.
+//! `slot ─► **turn** ─► TLS, WebSocket ─► connection`.
+//!
+//! A handshake keeps a *protected* turn to its end. Further handshakes get *contended* turns. When
+//! these are all taken, too, a new connection takes one from the address that has most of them. If
+//! its own address has fewer, it gets the turn at once. Otherwise it waits until the oldest of
+//! those handshakes has had its time.
+//!
+//! A modem needs seconds for a handshake, so a crowd of modems would only expel each other. The
+//! protected turns show such a *slow crowd*: their slow handshakes succeed. New connections then
+//! wait for a free turn, unless one address has far more than its share.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::io;
+use std::time::Duration;
 
+use futures::future::OptionFuture;
 use meridian_auth::peer::AddressGroup;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
-/// Limit for the handshakes under way.
-const TURNS_MAX: usize = 512;
-/// How long a handshake may take when others of the same address wait.
+/// Number of the protected turns. It suffices for 500 devices a second that each need 4 s.
+const PROTECTED_MAX: usize = 2048;
+/// Number of the contended turns.
+const CONTENDED_MAX: usize = 512;
+/// How long a contended handshake may take when others wait. A longer handshake is slow.
 const CONTENDED_TIMEOUT: Duration = Duration::from_millis(500);
+/// So many slow handshakes that succeed within [`CROWD_WINDOW`] show a slow crowd.
+const CROWD_MIN: usize = 256;
+const CROWD_WINDOW: Duration = Duration::from_secs(10);
+/// In a slow crowd, an address may have twice the contended turns of another one, and so many more.
+const CROWD_SURPLUS_MAX: usize = 8;
+/// Shortest pause between two attempts to expel a handshake, because thousands may wait for that.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+const NO_TURN: &str = "too many other handshakes were under way; the client must connect again";
 
 /// The turns of all listeners of a node.
 #[derive(Debug, Default)]
@@ -26,57 +44,82 @@ pub(super) struct Handshakes {
 }
 
 /// One handshake's turn, until it is dropped.
-#[derive(Debug)]
-pub(super) struct HandshakeTurn {
-    handshakes: Arc<Handshakes>,
-    number: u64,
-    expelled: oneshot::Receiver<()>,
+struct HandshakeTurn<'a> {
+    handshakes: &'a Handshakes,
+    /// The number of a contended turn, and a channel that closes when another connection takes it.
+    contended: Option<(u64, oneshot::Receiver<()>)>,
 }
 
 impl Handshakes {
-    /// Waits for a turn.
-    pub(super) async fn enter(self: &Arc<Self>, origin: AddressGroup) -> HandshakeTurn {
-        loop {
-            let freed = self.freed.notified();
-            let until = match self.turns.lock().enter(origin, Instant::now()) {
-                Ok((number, expelled)) => {
-                    return HandshakeTurn {
-                        handshakes: Arc::clone(self),
-                        number,
-                        expelled,
-                    };
-                }
-                Err(until) => until,
+    /// Waits for a turn until `deadline`, and then does the `handshake` of a client at `origin`.
+    ///
+    /// # Errors
+    /// The handshake has failed, has got no turn, or has lost its turn to another connection.
+    pub(super) async fn run<T>(
+        &self,
+        origin: AddressGroup,
+        deadline: Instant,
+        handshake: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let turn = tokio::time::timeout_at(deadline, self.wait_for_turn(origin)).await;
+        let mut turn = turn.map_err(|_| io::Error::other(NO_TURN))?;
+        let begun = Instant::now();
+        let expelled = OptionFuture::from(turn.contended.as_mut().map(|(_, expelled)| expelled));
+        let handshaken = tokio::select! {
+            handshaken = handshake => handshaken?,
+            Some(_) = expelled => {
+                return Err(io::Error::other("aborted, because other handshakes had waited longer"));
+            }
+        };
+        if begun.elapsed() > CONTENDED_TIMEOUT {
+            self.turns.lock().note_slow_success(Instant::now());
+        }
+        Ok(handshaken)
+    }
+
+    async fn wait_for_turn(&self, origin: AddressGroup) -> HandshakeTurn<'_> {
+        let contended = loop {
+            let (freed, now) = (self.freed.notified(), Instant::now());
+            if self.turns.lock().enter_protected() {
+                break None;
+            }
+            let until = match self.turns.lock().enter(origin, now) {
+                Ok(contended) => break Some(contended),
+                Err(until) => until.max(now + RETRY_DELAY),
             };
             tokio::select! {
                 () = freed => {}
-                () = tokio::time::sleep_until(until.into()) => {}
+                () = tokio::time::sleep_until(until) => {}
             }
+        };
+        HandshakeTurn {
+            handshakes: self,
+            contended,
         }
     }
 }
 
-impl HandshakeTurn {
-    /// Returns when another connection is given this turn.
-    pub(super) async fn expelled(&mut self) {
-        // The sender is dropped with the entry, and sends nothing.
-        let _gone = (&mut self.expelled).await;
-    }
-}
-
-impl Drop for HandshakeTurn {
+impl Drop for HandshakeTurn<'_> {
     fn drop(&mut self) {
-        self.handshakes.turns.lock().leave(self.number);
-        self.handshakes.freed.notify_one();
+        match self.contended {
+            Some((number, _)) => self.handshakes.turns.lock().leave(number),
+            None => self.handshakes.turns.lock().protected -= 1,
+        }
+        // The connection that has waited longest would have no time left for its handshake.
+        self.handshakes.freed.notify_last();
     }
 }
 
 #[derive(Debug, Default)]
 struct HandshakeTurns {
+    /// Number of the protected turns that are taken.
+    protected: usize,
     next: u64,
-    /// In the order in which they began.
+    /// The contended turns, in the order in which they began.
     under_way: BTreeMap<u64, AddressHandshakes>,
     by_origin: HashMap<AddressGroup, usize>,
+    /// When the last [`CROWD_MIN`] slow handshakes succeeded, oldest first.
+    slow_successes: VecDeque<Instant>,
 }
 
 #[derive(Debug)]
@@ -88,15 +131,40 @@ struct AddressHandshakes {
 }
 
 impl HandshakeTurns {
-    /// Returns a turn for `origin`, or the time at which to ask again.
+    /// Takes a protected turn, if one is free.
+    fn enter_protected(&mut self) -> bool {
+        let is_free = self.protected < PROTECTED_MAX;
+        self.protected += usize::from(is_free);
+        is_free
+    }
+
+    fn note_slow_success(&mut self, now: Instant) {
+        if self.slow_successes.len() == CROWD_MIN {
+            self.slow_successes.pop_front();
+        }
+        self.slow_successes.push_back(now);
+    }
+
+    /// If there is a slow crowd: when it ends, unless more slow handshakes succeed.
+    fn end_of_crowd(&self, now: Instant) -> Option<Instant> {
+        let end = *self.slow_successes.front()? + CROWD_WINDOW;
+        (self.slow_successes.len() == CROWD_MIN && now < end).then_some(end)
+    }
+
+    /// Returns a contended turn for `origin`, or the time at which to ask again.
     fn enter(
         &mut self,
         origin: AddressGroup,
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<()>), Instant> {
-        if self.under_way.len() >= TURNS_MAX {
+        if self.under_way.len() >= CONTENDED_MAX {
             let own = self.by_origin.get(&origin).copied().unwrap_or(0);
             let most = self.by_origin.values().copied().max().unwrap_or(0);
+            if let Some(end) = self.end_of_crowd(now)
+                && most <= 2 * own + CROWD_SURPLUS_MAX
+            {
+                return Err(end);
+            }
             let is_heaviest =
                 |entry: &AddressHandshakes| self.by_origin.get(&entry.origin) == Some(&most);
             let oldest = self.under_way.iter().find(|(_, entry)| is_heaviest(entry));
@@ -118,7 +186,7 @@ impl HandshakeTurns {
         };
         self.under_way.insert(number, entry);
         *self.by_origin.entry(origin).or_default() += 1;
-        assert!(self.under_way.len() <= TURNS_MAX, "the bound holds");
+        assert!(self.under_way.len() <= CONTENDED_MAX, "the bound holds");
         Ok((number, expelled))
     }
 
@@ -137,6 +205,11 @@ impl HandshakeTurns {
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt as _;
+    use futures::future::{BoxFuture, join_all};
+
     use super::*;
 
     fn origin(last: u8) -> AddressGroup {
@@ -159,22 +232,22 @@ mod tests {
     #[test]
     fn an_address_with_few_handshakes_takes_a_turn_from_the_address_with_the_most() {
         let (mut turns, now) = (HandshakeTurns::default(), Instant::now());
-        let mut many = fill(&mut turns, 1, TURNS_MAX, now);
+        let mut many = fill(&mut turns, 1, CONTENDED_MAX, now);
         let _newcomer = turns.enter(origin(2), now).unwrap();
         assert_eq!(expelled(&mut many), 1);
         assert!(many[0].1.try_recv().is_err(), "the oldest of them");
-        let _others = fill(&mut turns, 2, TURNS_MAX / 2 - 1, now);
+        let _others = fill(&mut turns, 2, CONTENDED_MAX / 2 - 1, now);
         assert!(
             turns.enter(origin(2), now).is_err(),
             "until both have the same"
         );
-        assert_eq!(turns.under_way.len(), TURNS_MAX);
+        assert_eq!(turns.under_way.len(), CONTENDED_MAX);
     }
 
     #[test]
     fn one_address_alone_waits_until_a_handshake_has_had_its_time() {
         let (mut turns, now) = (HandshakeTurns::default(), Instant::now());
-        let mut many = fill(&mut turns, 1, TURNS_MAX, now);
+        let mut many = fill(&mut turns, 1, CONTENDED_MAX, now);
         assert_eq!(
             turns.enter(origin(1), now).unwrap_err(),
             now + CONTENDED_TIMEOUT
@@ -184,14 +257,83 @@ mod tests {
         assert_eq!(expelled(&mut many), 1);
     }
 
+    /// Returns turns that have just seen a slow crowd.
+    fn slow_crowd(now: Instant) -> HandshakeTurns {
+        let mut turns = HandshakeTurns::default();
+        (0..=CROWD_MIN).for_each(|_| turns.note_slow_success(now));
+        turns
+    }
+
+    #[test]
+    fn a_slow_crowd_expels_no_handshake_while_slow_ones_succeed() {
+        let now = Instant::now();
+        let (mut turns, end) = (slow_crowd(now), now + CROWD_WINDOW);
+        let mut all = Vec::from_iter((0..128).flat_map(|last| fill(&mut turns, last, 4, now)));
+        let late = now + CONTENDED_TIMEOUT;
+        assert_eq!(turns.enter(origin(200), late).unwrap_err(), end);
+        assert_eq!(expelled(&mut all), 0);
+        turns.enter(origin(200), end).unwrap();
+        assert_eq!(expelled(&mut all), 1);
+    }
+
+    /// Attack S14.
+    #[test]
+    fn one_address_cannot_keep_all_turns_in_a_slow_crowd() {
+        let now = Instant::now();
+        let mut turns = slow_crowd(now);
+        let mut many = fill(&mut turns, 1, CONTENDED_MAX, now);
+        let _others = fill(&mut turns, 2, CONTENDED_MAX / 4, now);
+        assert_eq!(expelled(&mut many), CONTENDED_MAX / 4);
+    }
+
+    #[tokio::test]
+    async fn slow_handshakes_show_a_crowd_only_if_they_succeed() {
+        for succeeds in [false, true] {
+            let handshakes = Handshakes::default();
+            let slow = async || {
+                tokio::time::sleep(CONTENDED_TIMEOUT).await;
+                (succeeds.then_some(())).ok_or(io::ErrorKind::InvalidData.into())
+            };
+            let begun = Instant::now();
+            join_all((0..CROWD_MIN).map(|_| handshakes.run(origin(1), begun, slow()))).await;
+            let turns = handshakes.turns.lock();
+            assert_eq!(turns.end_of_crowd(begun).is_some(), succeeds);
+            assert_eq!(turns.protected, 0);
+        }
+    }
+
+    #[tokio::test]
+    async fn connections_wait_until_their_deadline_and_the_newest_gets_a_free_turn() {
+        let far = Instant::now() + 100 * CROWD_WINDOW;
+        let handshakes = Handshakes {
+            turns: Mutex::new(slow_crowd(far)),
+            freed: Notify::new(),
+        };
+        let begin = |handshake: BoxFuture<'static, io::Result<()>>| {
+            let run = tokio::task::unconstrained(handshakes.run(origin(1), far, handshake));
+            let mut run = Box::pin(run);
+            assert!(run.as_mut().now_or_never().is_none());
+            run
+        };
+        let all = 0..PROTECTED_MAX + CONTENDED_MAX;
+        let mut stalled = Vec::from_iter(all.map(|_| begin(pending().boxed())));
+        let impatient = handshakes.run(origin(1), Instant::now(), ready(Ok(())));
+        assert_eq!(impatient.await.unwrap_err().to_string(), NO_TURN);
+        let [mut older, newer] = [(); 2].map(|()| begin(ready(Ok(())).boxed()));
+        drop(stalled.remove(0));
+        assert!(older.as_mut().now_or_never().is_none());
+        assert!(matches!(newer.now_or_never(), Some(Ok(()))));
+        assert!(matches!(older.now_or_never(), Some(Ok(()))));
+    }
+
     #[test]
     fn a_turn_that_ends_is_free_and_ends_once() {
         let (mut turns, now) = (HandshakeTurns::default(), Instant::now());
-        let held = fill(&mut turns, 1, TURNS_MAX, now);
+        let held = fill(&mut turns, 1, CONTENDED_MAX, now);
         turns.leave(held[5].0);
         turns.leave(held[5].0);
-        assert_eq!(turns.under_way.len(), TURNS_MAX - 1);
+        assert_eq!(turns.under_way.len(), CONTENDED_MAX - 1);
         turns.enter(origin(1), now).unwrap();
-        assert_eq!(turns.by_origin[&origin(1)], TURNS_MAX);
+        assert_eq!(turns.by_origin[&origin(1)], CONTENDED_MAX);
     }
 }

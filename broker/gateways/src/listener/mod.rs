@@ -338,7 +338,12 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
     if matches!(acceptor.transport, ListenerTransport::Tcp) {
         connection::serve(accepted.stream, peer, acceptor.broker).await;
     } else {
-        let handshake = Box::pin(take_turn(accepted.stream, accepted.address, &acceptor));
+        let handshake = Box::pin(take_turn(
+            accepted.stream,
+            accepted.address,
+            deadline,
+            &acceptor,
+        ));
         let handshaken = tokio::select! {
             handshaken = tokio::time::timeout_at(deadline, handshake) => handshaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
             _ = stop.changed() => return,
@@ -381,17 +386,16 @@ fn failed(broker: &Broker, from: (SocketAddr, &'static str), error: &io::Error) 
 async fn take_turn(
     stream: TcpStream,
     address: SocketAddr,
+    deadline: tokio::time::Instant,
     acceptor: &Acceptor,
 ) -> io::Result<Handshaken> {
     if stream.peek(&mut [0]).await? == 0 {
         return Err(NothingSent.into());
     }
     let origin = AddressGroup::of(address.ip());
-    let mut turn = acceptor.shared_limits.handshakes.enter(origin).await;
-    tokio::select! {
-        handshaken = shake(stream, acceptor) => handshaken,
-        () = turn.expelled() => Err(io::Error::other("aborted, because other handshakes had waited longer")),
-    }
+    let handshakes = &acceptor.shared_limits.handshakes;
+    let handshake = Box::pin(shake(stream, acceptor));
+    handshakes.run(origin, deadline, handshake).await
 }
 
 async fn shake(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Handshaken> {

@@ -136,7 +136,7 @@ async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, accep
     let mut stop = acceptor.stop.clone();
     let address = incoming.remote_address();
     let deadline = handshake_deadline(&acceptor.broker, since);
-    let shaken = Box::pin(shake(incoming, &acceptor));
+    let shaken = Box::pin(shake(incoming, deadline, &acceptor));
     let shaken = tokio::select! {
         shaken = tokio::time::timeout_at(deadline, shaken) => {
             shaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -167,19 +167,16 @@ async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, accep
 
 async fn shake(
     incoming: Incoming,
+    deadline: tokio::time::Instant,
     acceptor: &QuicAcceptor,
 ) -> io::Result<(Connection, Handshaken)> {
     let origin = AddressGroup::of(incoming.remote_address().ip());
-    let mut turn = acceptor.shared_limits.handshakes.enter(origin).await;
-    let (config, generation) = server_config(&acceptor.tls)?;
-    let connecting = incoming.accept_with(Arc::new(config))?;
-    let connection = tokio::select! {
-        connection = connecting => connection?,
-        () = turn.expelled() => {
-            return Err(io::Error::other("aborted, because other handshakes had waited longer"));
-        }
+    let handshake = async {
+        let (config, generation) = server_config(&acceptor.tls)?;
+        Ok((incoming.accept_with(Arc::new(config))?.await?, generation))
     };
-    drop(turn);
+    let handshakes = &acceptor.shared_limits.handshakes;
+    let (connection, generation) = handshakes.run(origin, deadline, handshake).await?;
     let (send, receive) = connection.accept_bi().await?;
     let certificates = certificates(&connection);
     let certificate_check =

@@ -27,6 +27,14 @@ fn silent_sockets(port: u16, count: usize, first_bytes: &[u8]) -> Vec<TcpStream>
     (0..count).map(socket).collect()
 }
 
+/// Stalls as many handshakes as a node protects, so that the next ones must compete.
+fn take_protected_turns(tls: u16, authority: &Authority) -> Vec<TcpStream> {
+    let sockets = silent_sockets(tls, 2048, &[0x16, 3, 1, 2]);
+    // The listener accepts this client after the others.
+    tls_client(tls, authority.client(None), Version::V5).unwrap();
+    sockets
+}
+
 /// Whether the other side closes the socket within the time.
 fn is_closed(socket: &mut TcpStream, wait: Duration) -> bool {
     socket.set_read_timeout(Some(wait)).unwrap();
@@ -58,6 +66,7 @@ fn s14_silent_sockets_do_not_delay_a_new_client_from_the_same_address() {
         "{}[listeners.ws]\nbind = \"127.0.0.1:{ws}\"\n",
         authority.listener("tls", tls, "")
     ));
+    let _protected = take_protected_turns(tls, &authority);
     let started = Instant::now();
     let _silent = [
         silent_sockets(tls, 600, b""),
@@ -94,6 +103,7 @@ fn s14_a_thousand_unfinished_tls_handshakes_do_not_delay_a_new_client() {
     let authority = Authority::new();
     let tls = free_port();
     let _broker = Broker::start(&authority.listener("tls", tls, ""));
+    let _protected = take_protected_turns(tls, &authority);
     let started = Instant::now();
     let _half = silent_sockets(tls, 1000, &[0x16, 3, 1, 2]);
     let mut client = tls_client(tls, authority.client(None), Version::V5).unwrap();
@@ -142,6 +152,25 @@ fn a_handshake_may_take_as_long_as_the_connect_that_follows_it() {
     let mut answer = [0; 12];
     slow.read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"HTTP/1.1 101");
+}
+
+#[test]
+fn the_slow_handshakes_of_a_crowd_do_not_expel_each_other() {
+    let ws = free_port();
+    let _broker = Broker::start(&format!(
+        "[listeners.ws]\nbind = \"127.0.0.1:{ws}\"\n[limits]\nconnect_timeout = \"60s\"\n"
+    ));
+    let request = upgrade_request("x", "mqtt", "");
+    let (start, rest) = request.split_at(10);
+    let crowd = silent_sockets(ws, 800, start.as_bytes());
+    assert_eq!(upgrade(ws), "HTTP/1.1 101");
+    for mut slow in crowd {
+        slow.write_all(rest.as_bytes()).unwrap();
+        slow.set_read_timeout(Some(WAIT)).unwrap();
+        let mut answer = [0; 12];
+        slow.read_exact(&mut answer).unwrap();
+        assert_eq!(&answer, b"HTTP/1.1 101");
+    }
 }
 
 #[test]
