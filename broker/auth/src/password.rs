@@ -12,12 +12,13 @@
 //! Salts and digests are in Base64 with padding. `prefix` and `suffix` are the place of the salt,
 //! which may be empty.
 
+use std::fmt;
 use std::hint::black_box;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
 use argon2::password_hash::PasswordHasher as _;
-use argon2::{Algorithm, Argon2, Params, Version};
+use argon2::{Algorithm, Argon2, Block, Params, Version};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use md5::{Digest as _, Md5};
@@ -103,24 +104,55 @@ pub fn check_hash(hash: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// The working memory of argon2id. New pages from the system cost almost as much as the hash, so
+/// verifications in a row share them.
+#[derive(Default)]
+pub(crate) struct HashMemory(Vec<Block>);
+
+impl HashMemory {
+    /// Hashes `password` into `digest`. Returns false if that is impossible.
+    fn hash(
+        &mut self,
+        argon2: &Argon2<'_>,
+        password: &[u8],
+        salt: &[u8],
+        digest: &mut [u8],
+    ) -> bool {
+        let count = argon2.params().block_count().max(self.0.len());
+        // A hash in a users file may ask for more memory than the machine has.
+        if self.0.try_reserve_exact(count - self.0.len()).is_err() {
+            return false;
+        }
+        self.0.resize(count, Block::default());
+        (argon2.hash_password_into_with_memory(password, salt, digest, &mut self.0)).is_ok()
+    }
+}
+
+/// The blocks would allow fast guessing of the last password.
+impl fmt::Debug for HashMemory {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} KiB", self.0.len())
+    }
+}
+
 /// Whether `password` is that of `hash`. An empty password is always wrong. Blocks.
 ///
 /// A wrong password for a foreign hash costs at least as much as one for ours, so a cheap hash does
-/// not let a client guess faster. The same holds for a text that is no hash: `verify("", password)`
-/// is the check for an unknown user.
+/// not let a client guess faster. The same holds for a text that is no hash: an empty `hash` is
+/// the check for an unknown user.
 #[must_use]
-pub fn verify(hash: &str, password: &[u8]) -> bool {
+pub(crate) fn verify(hash: &str, password: &[u8], memory: &mut HashMemory) -> bool {
     let matches = if hash.starts_with(OURS) {
         // Without the limits of `check_hash`: a users file may have hashes of any cost.
-        Argon2Hash::parse(hash).is_some_and(|hash| hash.matches(password))
+        Argon2Hash::parse(hash).is_some_and(|hash| hash.matches(password, memory))
     } else {
         ForeignHash::parse(hash).is_ok_and(|hash| hash.matches(password))
     };
     let is_right = matches && !password.is_empty();
     if !is_right && is_foreign(hash) {
         let mut output = [0; Params::DEFAULT_OUTPUT_LEN];
-        let spent = Argon2::default().hash_password_into(password, &[0; 16], &mut output);
-        black_box((spent.is_ok(), output));
+        let spent = memory.hash(&Argon2::default(), password, &[0; 16], &mut output);
+        black_box((spent, output));
     }
     is_right
 }
@@ -156,11 +188,11 @@ impl Argon2Hash {
     }
 
     /// Compares in constant time.
-    fn matches(self, password: &[u8]) -> bool {
+    fn matches(self, password: &[u8], memory: &mut HashMemory) -> bool {
         let mut digest = vec![0; self.digest.len()];
         let argon2 = Argon2::new(Algorithm::Argon2id, self.version, self.params);
-        let hashed = argon2.hash_password_into(password, &self.salt, &mut digest);
-        hashed.is_ok() && bool::from(digest.as_slice().ct_eq(&self.digest))
+        let is_hashed = memory.hash(&argon2, password, &self.salt, &mut digest);
+        is_hashed && bool::from(digest.as_slice().ct_eq(&self.digest))
     }
 }
 
@@ -334,6 +366,23 @@ mod tests {
             "U*U",
         ),
     ];
+
+    fn verify(hash: &str, password: &[u8]) -> bool {
+        super::verify(hash, password, &mut HashMemory::default())
+    }
+
+    #[test]
+    fn used_memory_of_any_size_changes_no_result() {
+        let mut memory = HashMemory::default();
+        for (kib, lanes) in [(16, 1), (64, 2), (32, 1)] {
+            let argon2 = Argon2::from(Params::new(kib, 2, lanes, None).unwrap());
+            let hash = argon2.hash_password(b"secret").unwrap().to_string();
+            for (password, is_right) in [(b"secret", true), (b"secreT", false), (b"secret", true)] {
+                let parsed = Argon2Hash::parse(&hash).unwrap();
+                assert_eq!(parsed.matches(password, &mut memory), is_right, "{hash}");
+            }
+        }
+    }
 
     #[test]
     fn a_foreign_hash_accepts_only_its_password() {

@@ -5,12 +5,14 @@
 //! address: each address gets one password verified before any gets its next.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::password::HashMemory;
 use crate::peer::AddressGroup;
 
 /// Maximum number of passwords that are verified at a time, even with more processors.
@@ -22,7 +24,11 @@ pub(super) struct HashTurns(Arc<Mutex<TurnQueue>>);
 
 /// One turn, held until it is dropped.
 #[derive(Debug)]
-pub(super) struct HashTurn(Option<Arc<Mutex<TurnQueue>>>);
+pub(super) struct HashTurn {
+    queue: Option<Arc<Mutex<TurnQueue>>>,
+    /// Goes to the next request with the turn. It is freed when no request waits.
+    pub(super) memory: HashMemory,
+}
 
 #[derive(Debug)]
 struct TurnQueue {
@@ -52,7 +58,10 @@ impl HashTurns {
             let mut queue = self.0.lock();
             if queue.free > 0 {
                 queue.free -= 1;
-                return Some(HashTurn(Some(Arc::clone(&self.0))));
+                return Some(HashTurn {
+                    queue: Some(Arc::clone(&self.0)),
+                    memory: HashMemory::default(),
+                });
             }
             let (sender, receiver) = oneshot::channel();
             queue.waiting.push(origin, sender);
@@ -65,7 +74,9 @@ impl HashTurns {
 impl Drop for HashTurn {
     /// Passes the turn to the next request that still waits.
     fn drop(&mut self) {
-        let Some(turns) = self.0.take() else { return };
+        let Some(turns) = self.queue.take() else {
+            return;
+        };
         loop {
             let next = {
                 let mut queue = turns.lock();
@@ -74,11 +85,12 @@ impl Drop for HashTurn {
                 next
             };
             let Some(next) = next else { return };
-            match next.send(HashTurn(Some(Arc::clone(&turns)))) {
+            let (queue, memory) = (Some(Arc::clone(&turns)), mem::take(&mut self.memory));
+            match next.send(HashTurn { queue, memory }) {
                 Ok(()) => return,
                 // The request no longer waits. The loop passes the turn on, so this copy must not
                 // return it.
-                Err(mut turn) => turn.0 = None,
+                Err(mut turn) => (turn.queue, self.memory) = (None, mem::take(&mut turn.memory)),
             }
         }
     }
@@ -121,6 +133,20 @@ mod tests {
         let served: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
         let wanted = [(1, 0), (2, 0), (3, 0), (1, 1), (2, 1), (1, 2), (1, 3)];
         assert_eq!(served, wanted);
+    }
+
+    #[tokio::test]
+    async fn the_memory_of_a_turn_goes_to_a_waiting_request_or_is_freed() {
+        let (turns, now) = (HashTurns::default(), Instant::now());
+        turns.0.lock().free = 1;
+        let mut first = turns.take(origin(1), now).await.unwrap();
+        assert!(!crate::password::verify("", b"guess", &mut first.memory));
+        assert!(turns.take(origin(1), now).await.is_none());
+        let waiting = turns.take(origin(1), now + std::time::Duration::from_secs(60));
+        let (second, ()) = tokio::join!(biased; waiting, async { drop(first) });
+        assert_eq!(format!("{:?}", second.unwrap().memory), "19456 KiB");
+        let third = turns.take(origin(1), now).await;
+        assert_eq!(format!("{:?}", third.unwrap().memory), "0 KiB");
     }
 
     #[tokio::test]

@@ -115,7 +115,7 @@ impl Authenticator {
         &self,
         name: &str,
         password: &Bytes,
-        turn: HashTurn,
+        mut turn: HashTurn,
     ) -> Result<ClusterUser, LoginError> {
         let before = self.user(name);
         // An unknown name costs as much as a wrong password.
@@ -125,7 +125,8 @@ impl Authenticator {
         metrics::counter!("meridian_password_checks_total", "method" => "hashed").increment(1);
         // Costly by design, so not on a thread that serves connections.
         let verified = tokio::task::spawn_blocking(move || {
-            (password::verify(&hash, &tried) && !tried.is_empty(), turn)
+            let is_right = password::verify(&hash, &tried, &mut turn.memory);
+            (is_right && !tried.is_empty(), turn)
         });
         // The turn ends when the password is remembered, so that the next client finds it.
         let (is_right, _turn) = verified.await.map_err(|_| LoginError::Password)?;
