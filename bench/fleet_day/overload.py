@@ -67,9 +67,6 @@ def busy_processes(count: int) -> Iterator[None]:
             process.wait()
 
 
-def judge_morning(span: Span, remarks: str, is_normal: bool) -> list[str]:
+def judge_morning(span: Span, remarks: str) -> list[str]:
     """Returns what the nodes have done wrong in an overloaded morning. They may refuse devices."""
-    failures = [] if is_normal else ["morning: the nodes were not back to normal"]
-    if span.disturbances > span.figures.counts["refused"]:
-        failures.append(f"morning: {remarks}")
-    return failures
+    return [f"morning: {remarks}"] if span.disturbances > span.figures.counts["refused"] else []

@@ -67,6 +67,9 @@ pub(crate) struct FleetOptions {
     /// Seconds over which the devices first connect.
     #[arg(long, default_value_t = 10)]
     ramp_seconds: u64,
+    /// Milliseconds that a client takes to answer the broker in its TLS handshake.
+    #[arg(long, default_value_t = 0)]
+    handshake_ms: u64,
     /// Milliseconds by which the times in the positions are behind the wall clock.
     #[arg(long, default_value_t = 0)]
     clock_lag_ms: u64,
@@ -111,7 +114,8 @@ impl Fleet {
 /// Runs the clients until the standard input ends.
 pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
     let fleet = Arc::new(Fleet {
-        tls: Tls::with_identity(&options.tls_ca, options.certificate.as_deref())?,
+        tls: Tls::with_identity(&options.tls_ca, options.certificate.as_deref())?
+            .with_delay(Duration::from_millis(options.handshake_ms)),
         tally: Tally::new(&options.record)?,
         options: options.clone(),
     });

@@ -3,11 +3,13 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::Resumption;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -17,6 +19,8 @@ use tokio_rustls::client::TlsStream;
 pub(crate) struct Tls {
     connector: TlsConnector,
     name: ServerName<'static>,
+    /// Time between the broker's first answer and the rest of a handshake.
+    delay: Duration,
 }
 
 impl Tls {
@@ -54,12 +58,29 @@ impl Tls {
         Ok(Self {
             connector: TlsConnector::from(Arc::new(config)),
             name: ServerName::try_from("localhost").map_err(io::Error::other)?,
+            delay: Duration::ZERO,
         })
+    }
+
+    /// Makes each handshake longer by `delay`, as a mobile network and a modem do.
+    pub(crate) fn with_delay(self, delay: Duration) -> Self {
+        Self { delay, ..self }
     }
 
     /// Performs the handshake.
     pub(crate) async fn open(&self, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
-        let stream = self.connector.connect(self.name.clone(), stream).await?;
-        Ok(Box::new(stream))
+        let (name, mut hello, mut encoded) = (self.name.clone(), Vec::new(), Ok(0));
+        if self.delay.is_zero() {
+            return self.connector.connect(name, stream).await.map(Box::new);
+        }
+        let mut handshake =
+            (self.connector).connect_with(name, stream, |tls| encoded = tls.write_tls(&mut hello));
+        encoded?;
+        if let Some(stream) = handshake.get_mut() {
+            stream.write_all(&hello).await?;
+            stream.peek(&mut [0]).await?;
+            tokio::time::sleep(self.delay).await;
+        }
+        handshake.await.map(Box::new)
     }
 }
