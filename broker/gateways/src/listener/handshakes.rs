@@ -1,4 +1,4 @@
-//! Limits the handshakes under way. Stalled ones keep no client out, and slow ones still end.
+//! Limits the handshakes under way. Stalled ones keep no client out, and slow ones can succeed.
 //!
 //! `slot ─► **turn** ─► TLS, WebSocket ─► connection`.
 //!
@@ -7,11 +7,10 @@
 //! its own address has fewer, it gets the turn at once. Otherwise it waits until the oldest of
 //! those handshakes has had its time.
 //!
-//! A modem needs seconds for a handshake, so a crowd of modems would only expel each other. The
-//! protected turns show such a *slow crowd*: their slow handshakes succeed. New connections then
-//! wait for a free turn, unless one address has far more than its share.
+//! A modem needs seconds for a handshake. Without protected turns, a crowd of modems would only
+//! expel each other.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::time::Duration;
 
@@ -25,15 +24,11 @@ use tokio::time::Instant;
 const PROTECTED_MAX: usize = 2048;
 /// Number of the contended turns.
 const CONTENDED_MAX: usize = 512;
-/// How long a contended handshake may take when others wait. A longer handshake is slow.
+/// How long a contended handshake may take when others wait.
 const CONTENDED_TIMEOUT: Duration = Duration::from_millis(500);
-/// So many slow handshakes that succeed within [`CROWD_WINDOW`] show a slow crowd.
-const CROWD_MIN: usize = 256;
-const CROWD_WINDOW: Duration = Duration::from_secs(10);
-/// In a slow crowd, an address may have twice the contended turns of another one, and so many more.
-const CROWD_SURPLUS_MAX: usize = 8;
 /// Shortest pause between two attempts to expel a handshake, because thousands may wait for that.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+const EXPELLED: &str = "aborted, because other handshakes had waited longer";
 const NO_TURN: &str = "too many other handshakes were under way; the client must connect again";
 
 /// The turns of all listeners of a node.
@@ -63,18 +58,11 @@ impl Handshakes {
     ) -> io::Result<T> {
         let turn = tokio::time::timeout_at(deadline, self.wait_for_turn(origin)).await;
         let mut turn = turn.map_err(|_| io::Error::other(NO_TURN))?;
-        let begun = Instant::now();
         let expelled = OptionFuture::from(turn.contended.as_mut().map(|(_, expelled)| expelled));
-        let handshaken = tokio::select! {
-            handshaken = handshake => handshaken?,
-            Some(_) = expelled => {
-                return Err(io::Error::other("aborted, because other handshakes had waited longer"));
-            }
-        };
-        if begun.elapsed() > CONTENDED_TIMEOUT {
-            self.turns.lock().note_slow_success(Instant::now());
+        tokio::select! {
+            handshaken = handshake => handshaken,
+            Some(_) = expelled => Err(io::Error::other(EXPELLED)),
         }
-        Ok(handshaken)
     }
 
     async fn wait_for_turn(&self, origin: AddressGroup) -> HandshakeTurn<'_> {
@@ -118,8 +106,6 @@ struct HandshakeTurns {
     /// The contended turns, in the order in which they began.
     under_way: BTreeMap<u64, AddressHandshakes>,
     by_origin: HashMap<AddressGroup, usize>,
-    /// When the last [`CROWD_MIN`] slow handshakes succeeded, oldest first.
-    slow_successes: VecDeque<Instant>,
 }
 
 #[derive(Debug)]
@@ -138,19 +124,6 @@ impl HandshakeTurns {
         is_free
     }
 
-    fn note_slow_success(&mut self, now: Instant) {
-        if self.slow_successes.len() == CROWD_MIN {
-            self.slow_successes.pop_front();
-        }
-        self.slow_successes.push_back(now);
-    }
-
-    /// If there is a slow crowd: when it ends, unless more slow handshakes succeed.
-    fn end_of_crowd(&self, now: Instant) -> Option<Instant> {
-        let end = *self.slow_successes.front()? + CROWD_WINDOW;
-        (self.slow_successes.len() == CROWD_MIN && now < end).then_some(end)
-    }
-
     /// Returns a contended turn for `origin`, or the time at which to ask again.
     fn enter(
         &mut self,
@@ -160,11 +133,6 @@ impl HandshakeTurns {
         if self.under_way.len() >= CONTENDED_MAX {
             let own = self.by_origin.get(&origin).copied().unwrap_or(0);
             let most = self.by_origin.values().copied().max().unwrap_or(0);
-            if let Some(end) = self.end_of_crowd(now)
-                && most <= 2 * own + CROWD_SURPLUS_MAX
-            {
-                return Err(end);
-            }
             let is_heaviest =
                 |entry: &AddressHandshakes| self.by_origin.get(&entry.origin) == Some(&most);
             let oldest = self.under_way.iter().find(|(_, entry)| is_heaviest(entry));
@@ -208,7 +176,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures::FutureExt as _;
-    use futures::future::{BoxFuture, join_all};
+    use futures::future::BoxFuture;
 
     use super::*;
 
@@ -257,65 +225,21 @@ mod tests {
         assert_eq!(expelled(&mut many), 1);
     }
 
-    /// Returns turns that have just seen a slow crowd.
-    fn slow_crowd(now: Instant) -> HandshakeTurns {
-        let mut turns = HandshakeTurns::default();
-        (0..=CROWD_MIN).for_each(|_| turns.note_slow_success(now));
-        turns
-    }
-
-    #[test]
-    fn a_slow_crowd_expels_no_handshake_while_slow_ones_succeed() {
-        let now = Instant::now();
-        let (mut turns, end) = (slow_crowd(now), now + CROWD_WINDOW);
-        let mut all = Vec::from_iter((0..128).flat_map(|last| fill(&mut turns, last, 4, now)));
-        let late = now + CONTENDED_TIMEOUT;
-        assert_eq!(turns.enter(origin(200), late).unwrap_err(), end);
-        assert_eq!(expelled(&mut all), 0);
-        turns.enter(origin(200), end).unwrap();
-        assert_eq!(expelled(&mut all), 1);
-    }
-
-    /// Attack S14.
-    #[test]
-    fn one_address_cannot_keep_all_turns_in_a_slow_crowd() {
-        let now = Instant::now();
-        let mut turns = slow_crowd(now);
-        let mut many = fill(&mut turns, 1, CONTENDED_MAX, now);
-        let _others = fill(&mut turns, 2, CONTENDED_MAX / 4, now);
-        assert_eq!(expelled(&mut many), CONTENDED_MAX / 4);
-    }
-
-    #[tokio::test]
-    async fn slow_handshakes_show_a_crowd_only_if_they_succeed() {
-        for succeeds in [false, true] {
-            let handshakes = Handshakes::default();
-            let slow = async || {
-                tokio::time::sleep(CONTENDED_TIMEOUT).await;
-                (succeeds.then_some(())).ok_or(io::ErrorKind::InvalidData.into())
-            };
-            let begun = Instant::now();
-            join_all((0..CROWD_MIN).map(|_| handshakes.run(origin(1), begun, slow()))).await;
-            let turns = handshakes.turns.lock();
-            assert_eq!(turns.end_of_crowd(begun).is_some(), succeeds);
-            assert_eq!(turns.protected, 0);
-        }
-    }
-
     #[tokio::test]
     async fn connections_wait_until_their_deadline_and_the_newest_gets_a_free_turn() {
-        let far = Instant::now() + 100 * CROWD_WINDOW;
-        let handshakes = Handshakes {
-            turns: Mutex::new(slow_crowd(far)),
-            freed: Notify::new(),
-        };
+        let (handshakes, far) = (
+            Handshakes::default(),
+            Instant::now() + Duration::from_secs(3600),
+        );
+        // These begin in the future, so that they are never old enough to be expelled.
+        let _contended = fill(&mut handshakes.turns.lock(), 1, CONTENDED_MAX, far);
         let begin = |handshake: BoxFuture<'static, io::Result<()>>| {
             let run = tokio::task::unconstrained(handshakes.run(origin(1), far, handshake));
             let mut run = Box::pin(run);
             assert!(run.as_mut().now_or_never().is_none());
             run
         };
-        let all = 0..PROTECTED_MAX + CONTENDED_MAX;
+        let all = 0..PROTECTED_MAX;
         let mut stalled = Vec::from_iter(all.map(|_| begin(pending().boxed())));
         let impatient = handshakes.run(origin(1), Instant::now(), ready(Ok(())));
         assert_eq!(impatient.await.unwrap_err().to_string(), NO_TURN);

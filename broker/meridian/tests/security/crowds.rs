@@ -136,41 +136,34 @@ fn s28_a_handshake_that_does_not_end_is_given_up() {
     );
 }
 
-/// On a slow network, a handshake alone can take more than the usual 10 s.
-#[test]
-fn a_handshake_may_take_as_long_as_the_connect_that_follows_it() {
+/// Begins `count` WebSocket handshakes, calls `pause` with their port, and expects all to succeed.
+fn assert_paused_handshakes_succeed(count: usize, pause: impl FnOnce(u16)) {
     let ws = free_port();
     let _broker = Broker::start(&format!(
         "[listeners.ws]\nbind = \"127.0.0.1:{ws}\"\n[limits]\nconnect_timeout = \"60s\"\n"
     ));
     let request = upgrade_request("x", "mqtt", "");
     let (start, rest) = request.split_at(10);
-    let mut slow = silent_sockets(ws, 1, start.as_bytes()).remove(0);
-    std::thread::sleep(Duration::from_secs(11));
-    slow.write_all(rest.as_bytes()).unwrap();
-    slow.set_read_timeout(Some(WAIT)).unwrap();
-    let mut answer = [0; 12];
-    slow.read_exact(&mut answer).unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 101");
-}
-
-#[test]
-fn the_slow_handshakes_of_a_crowd_do_not_expel_each_other() {
-    let ws = free_port();
-    let _broker = Broker::start(&format!(
-        "[listeners.ws]\nbind = \"127.0.0.1:{ws}\"\n[limits]\nconnect_timeout = \"60s\"\n"
-    ));
-    let request = upgrade_request("x", "mqtt", "");
-    let (start, rest) = request.split_at(10);
-    let crowd = silent_sockets(ws, 800, start.as_bytes());
-    assert_eq!(upgrade(ws), "HTTP/1.1 101");
-    for mut slow in crowd {
+    let sockets = silent_sockets(ws, count, start.as_bytes());
+    pause(ws);
+    for mut slow in sockets {
         slow.write_all(rest.as_bytes()).unwrap();
         slow.set_read_timeout(Some(WAIT)).unwrap();
         let mut answer = [0; 12];
         slow.read_exact(&mut answer).unwrap();
         assert_eq!(&answer, b"HTTP/1.1 101");
     }
+}
+
+/// On a slow network, a handshake alone can take more than the usual 10 s.
+#[test]
+fn a_handshake_may_take_as_long_as_the_connect_that_follows_it() {
+    assert_paused_handshakes_succeed(1, |_| std::thread::sleep(Duration::from_secs(11)));
+}
+
+#[test]
+fn the_slow_handshakes_of_a_crowd_do_not_expel_each_other() {
+    assert_paused_handshakes_succeed(800, |ws| assert_eq!(upgrade(ws), "HTTP/1.1 101"));
 }
 
 #[test]
