@@ -9,13 +9,15 @@
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ahash::HashMap;
+use smallvec::SmallVec;
 
 use super::changes::ChangedRow;
+use super::keys::USER;
 use super::write_pace::WritePace;
+use crate::long_work::long_work;
 use crate::random::random;
 
 /// Longest time for which a row is deferred. A start after a crash applies these entries again.
@@ -31,15 +33,21 @@ const VALUE_STEP_BYTES: usize = 128;
 /// Writing a row costs about as much as so many copies of it for readers.
 const COPIES_PER_WRITE: usize = 16;
 
+/// A short key lies in the table itself, which saves each fix a wait for memory.
+type DeferredKey = SmallVec<[u8; 36]>;
+
 /// A key, and its value or `None` if the row is deleted.
-pub(super) type CopiedRow = (Arc<[u8]>, Option<Vec<u8>>);
+pub(super) type CopiedRow = (DeferredKey, Option<Vec<u8>>);
 
 /// See the module. Keys are without the prefix of the group.
 #[derive(Default)]
 pub(super) struct DeferredRows {
-    values: HashMap<Arc<[u8]>, Option<Vec<u8>>>,
-    /// The keys of `values`. A row that is only replaced needs no search in this tree.
-    keys: BTreeSet<Arc<[u8]>>,
+    values: HashMap<DeferredKey, Option<Vec<u8>>>,
+    /// The keys of `values`, for readers of ranges.
+    sorted_keys: BTreeSet<DeferredKey>,
+    /// Whether `sorted_keys` has the many rows of the state machine, too. Most of them are written
+    /// before a reader asks for their order.
+    sorts_user_rows: bool,
     bytes: usize,
     /// The versions that RocksDB will never get.
     replaced: usize,
@@ -88,8 +96,10 @@ impl DeferredRows {
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Some(known) = self.values.get_mut(key) else {
             self.bytes += key.len() + value.map_or(0, <[u8]>::len) + ROW_OVERHEAD_BYTES;
-            let key = Arc::<[u8]>::from(key);
-            self.keys.insert(Arc::clone(&key));
+            let key = DeferredKey::from_slice(key);
+            if self.sorts_user_rows || !key.starts_with(&[USER]) {
+                self.sorted_keys.insert(key.clone());
+            }
             self.values.insert(key, value.map(<[u8]>::to_vec));
             return;
         };
@@ -112,24 +122,25 @@ impl DeferredRows {
 
     /// Copies the rows in a range that is not empty, in the order of their keys.
     pub(super) fn copy(&mut self, keys: Range<&[u8]>) -> Vec<CopiedRow> {
+        if !self.sorts_user_rows && keys.start < &[USER + 1][..] && keys.end > &[USER][..] {
+            self.sorted_keys = long_work(self.bytes, || self.values.keys().cloned().collect());
+            self.sorts_user_rows = true;
+        }
         let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
-        let keys = self.keys.range::<[u8], _>(bounds);
-        let rows = Vec::from_iter(keys.map(|key| (Arc::clone(key), self.values[key].clone())));
+        let keys = self.sorted_keys.range::<[u8], _>(bounds);
+        let rows = Vec::from_iter(keys.map(|key| (key.clone(), self.values[key].clone())));
         self.copied += rows.len();
         rows
     }
 
-    /// All rows, in the order of their keys.
+    /// All rows, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = ChangedRow<'_>> {
-        (self.keys.iter()).map(|key| (&**key, self.values[key].as_deref()))
+        (self.values.iter()).map(|(key, value)| (&**key, value.as_deref()))
     }
 
     /// Frees the rows.
     pub(super) fn clear(&mut self, pace: &mut WritePace<'_>) {
-        for key in std::mem::take(&mut self.keys) {
-            self.values.remove(&key);
-            pace.count_row();
-        }
+        self.values.drain().for_each(|_| pace.count_row());
         *self = DeferredRows {
             paused_until: self.paused_until,
             ..DeferredRows::default()
@@ -168,6 +179,20 @@ mod tests {
             assert_eq!(rows.is_paused(now), is_paused);
             assert!(!rows.is_paused(now + RESUME_DELAY));
         }
+    }
+
+    #[test]
+    fn the_rows_of_the_state_machine_are_sorted_only_for_their_readers() {
+        let (now, long) = (Instant::now(), [USER; 100]);
+        let mut rows = rows_with(&[&long, &[USER + 1], &[USER], &[0]], now);
+        assert_eq!(rows.copy(&[0][..]..&[USER]).len(), 1);
+        assert_eq!(rows.copy(&[USER + 1][..]..&[u8::MAX]).len(), 1);
+        assert_eq!(rows.sorted_keys.len(), 2);
+        assert_eq!(rows.copy(&[0][..]..&[USER, 0]).len(), 2);
+        rows.extend([(&[USER, 1][..], None)].into_iter(), now);
+        let copied = rows.copy(&[USER][..]..&[USER + 1]);
+        let keys = Vec::from_iter(copied.iter().map(|(key, _)| &key[..]));
+        assert_eq!(keys, [&[USER][..], &[USER, 1], &long]);
     }
 
     #[test]

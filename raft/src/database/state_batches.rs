@@ -69,7 +69,7 @@ impl Database {
         batches: Vec<BatchChanges>,
         pace: &mut WritePace<'_>,
     ) -> io::Result<Vec<KeyRange>> {
-        let mut net = NetChanges::of(deferred.iter().inspect(|_| pace.count_row()), &batches);
+        let mut net = NetChanges::of(deferred.iter(), &batches);
         net.events.purged_below = net.events.purged_below.max(deferred.purged_below);
         let (mut batch, deleted) = self.batch_of(prefix, &net, pace)?;
         if !deferred.is_empty() {
