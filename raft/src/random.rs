@@ -1,8 +1,14 @@
-//! Random numbers for ids and for delays.
+//! Random numbers for ids, delays and sizes.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 
 /// A random number. Not suitable for secrets.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
+}
+
+/// Between three quarters of `bytes` and all of them. All replicas get the same data, and would
+/// otherwise fill a buffer and write it at the same time.
+pub(crate) fn spread_size(bytes: usize) -> usize {
+    bytes - random() as usize % (bytes / 4 + 1)
 }

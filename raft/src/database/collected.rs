@@ -24,6 +24,7 @@ use super::reclaim::{KeyRange, reclaim};
 use super::sections::StateAt;
 use super::write_pace::WritePace;
 use crate::long_work::{in_place, long_work};
+use crate::random::spread_size;
 
 /// Longest time for which a batch waits for the thread.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +33,10 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_BYTES: usize = 2 << 20;
 /// Above this, the thread does not keep up, and each group writes its own changes.
 const COLLECTED_BYTES_MAX: usize = 16 << 20;
-/// A group with fewer bytes does not: it would wait for the long write of another group.
+/// The limit rises by this fraction (1/n) of the deferred rows, because the thread takes no changes
+/// while it writes them.
+const ALLOWANCE_DIVISOR: usize = 4;
+/// A group with fewer bytes does not write: it would wait for the long write of another group.
 const OWN_WRITE_BYTES_MIN: usize = 512 << 10;
 /// The deferred rows of all groups may take this fraction (1/n) of the memory, within these limits.
 const DEFERRED_MEMORY_DIVISOR: u64 = 16;
@@ -123,8 +127,9 @@ impl CollectedChanges {
     /// See [`crate::StorageOptions::memory_bytes_max`].
     pub(crate) fn new(memory_bytes_max: Option<u64>) -> Self {
         let share = memory_bytes_max.unwrap_or(0) / DEFERRED_MEMORY_DIVISOR;
+        let share = share.clamp(DEFERRED_BYTES_MIN, DEFERRED_BYTES_MAX);
         CollectedChanges {
-            deferred_bytes_max: share.clamp(DEFERRED_BYTES_MIN, DEFERRED_BYTES_MAX) as usize,
+            deferred_bytes_max: spread_size(share as usize),
             ..Self::default()
         }
     }
@@ -149,6 +154,11 @@ impl CollectedChanges {
     /// The memory that the changes of all groups take.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed) + self.deferred_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the waiting batches above which `apply` waits for RocksDB.
+    fn waiting_bytes_max(&self) -> usize {
+        COLLECTED_BYTES_MAX + self.deferred_bytes.load(Ordering::Relaxed) / ALLOWANCE_DIVISOR
     }
 
     /// Whether a group may keep its deferred rows, and defer further ones.
@@ -210,7 +220,8 @@ impl Database {
             if !deleted.is_empty() {
                 reclaim(self, deleted);
             }
-        } else if before + bytes > COLLECTED_BYTES_MAX && own >= OWN_WRITE_BYTES_MIN {
+        } else if before + bytes > self.collected.waiting_bytes_max() && own >= OWN_WRITE_BYTES_MIN
+        {
             drop(self.take_turn(group, RowWrite::WhenDue)?);
         } else if before + bytes > WRITE_BYTES
             && let Some(wake) = &*self.collected.wake.lock()

@@ -1,14 +1,12 @@
 //! The column families of a store, and the options of RocksDB.
 
-use std::ops::RangeInclusive;
-
 use rocksdb::{
     BlockBasedOptions, ColumnFamilyDescriptor, ColumnFamilyRef, DB, DBCompressionType,
     DBRecoveryMode, Options,
 };
 use rustix::process::{Resource, getrlimit};
 
-use crate::random::random;
+use crate::random::spread_size;
 
 /// RocksDB writes its tables at a twentieth of this rate, and speeds up while that is too slow. At
 /// full speed, each flush would take the disk and a core from the log, on all replicas at once.
@@ -21,9 +19,6 @@ const FLUSHES_PER_COMPACTION: i32 = 10;
 /// A memory table grows in these steps. The allocator keeps blocks of this size for the next table,
 /// and gives those of the default size back to the system.
 const MEMORY_TABLE_BLOCK_BYTES: usize = 512 << 10;
-/// Each store takes a random share of the size of its memory tables. All replicas get the same
-/// data, and would otherwise write and merge their tables at the same time.
-const MEMORY_TABLE_PERCENT: RangeInclusive<usize> = 75..=100;
 /// A process that may use this much memory gets larger memory tables.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 /// With so many bits for each key, a Bloom filter lets 1 % of the absent keys pass.
@@ -54,11 +49,7 @@ pub(crate) const COLUMNS: [&str; 4] = ["raft_log", "raft_meta", "state", "events
 
 /// All column families with their options. See [`crate::StorageOptions::memory_bytes_max`].
 pub(crate) fn columns(memory_bytes_max: Option<u64>) -> [ColumnFamilyDescriptor; 4] {
-    let choice = random() as usize % MEMORY_TABLE_PERCENT.count();
-    let table_percent = MEMORY_TABLE_PERCENT.start() + choice;
-    COLUMNS.map(|name| {
-        ColumnFamilyDescriptor::new(name, column_options(name, memory_bytes_max, table_percent))
-    })
+    COLUMNS.map(|name| ColumnFamilyDescriptor::new(name, column_options(name, memory_bytes_max)))
 }
 
 /// A column family of an open store.
@@ -68,7 +59,7 @@ pub(crate) fn column_of(store: &DB, column: Family) -> ColumnFamilyRef<'_> {
         .expect("opened with all its column families")
 }
 
-fn column_options(name: &str, memory_bytes_max: Option<u64>, table_percent: usize) -> Options {
+fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
     let mut options = Options::default();
     options.set_compression_type(if name == COLUMNS[Family::Log as usize] {
         DBCompressionType::None
@@ -83,7 +74,7 @@ fn column_options(name: &str, memory_bytes_max: Option<u64>, table_percent: usiz
         _ if name == COLUMNS[Family::State as usize] && has_memory => (128 << 20, 3),
         _ => (64 << 20, 4),
     };
-    options.set_write_buffer_size(table_bytes / 100 * table_percent);
+    options.set_write_buffer_size(spread_size(table_bytes));
     options.set_arena_block_size(MEMORY_TABLE_BLOCK_BYTES);
     options.set_max_write_buffer_number(tables_max);
     if name == COLUMNS[Family::State as usize] {

@@ -365,6 +365,27 @@ fn the_group_that_fills_the_memory_for_deferred_rows_writes_its_own() {
     assert_eq!([is_written("a"), is_written("g")], [false, true]);
 }
 
+#[test]
+fn more_changes_may_wait_while_many_deferred_rows_are_written() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (storage, value) = (open_deferring(&folder), vec![1; super::COLLECTED_BYTES_MAX]);
+    let group = storage.inner.collected.of("g");
+    apply_fix(&storage, 0, b"fleet", &value[..value.len() / 4]);
+    let turn = group.turn.lock();
+    std::thread::scope(|threads| {
+        let (storage, (done, has_ended)) = (&storage, std::sync::mpsc::channel());
+        threads.spawn(move || {
+            let mut writes = StateWrites::with_capacity(value.len() + 100);
+            writes.put(b"k", &value);
+            writes.commit(storage, "g", b"applied").expect("taken");
+            done.send(()).expect("the test waits");
+        });
+        let ended = has_ended.recv_timeout(Duration::from_secs(30));
+        drop(turn);
+        assert_eq!(ended, Ok(()));
+    });
+}
+
 /// Copies the deferred rows of `g` until they are due, as readers do.
 fn make_due(storage: &Storage) {
     let group = storage.inner.collected.of("g");
