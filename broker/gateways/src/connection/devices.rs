@@ -29,7 +29,7 @@ const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The devices of one connection.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionDevices {
-    /// Sorted, each once.
+    /// Sorted by device and then by shard, each once.
     known: Vec<(ShardIndex, Box<str>)>,
     /// The shard that got the last fixes, for each device that has been in several shards.
     latest: BTreeMap<Box<str>, ShardIndex>,
@@ -40,7 +40,8 @@ pub(super) struct ConnectionDevices {
 impl ConnectionDevices {
     /// The shards to which fixes of `device` have gone.
     pub(super) fn shards_of(&self, device: &str) -> BTreeSet<ShardIndex> {
-        let of_it = self.known.iter().filter(|(_, known)| **known == *device);
+        let first = self.known.partition_point(|(_, known)| **known < *device);
+        let of_it = (self.known[first..].iter()).take_while(|(_, known)| **known == *device);
         of_it.map(|(shard, _)| *shard).collect()
     }
 
@@ -69,7 +70,7 @@ impl ConnectionDevices {
 
     fn place(&self, shard: ShardIndex, device: &str) -> Result<usize, usize> {
         self.known
-            .binary_search_by(|(known_shard, known)| (*known_shard, &**known).cmp(&(shard, device)))
+            .binary_search_by(|(known_shard, known)| (&**known, *known_shard).cmp(&(device, shard)))
     }
 
     /// A fix of `device` goes to `shard`.
@@ -95,7 +96,7 @@ impl ConnectionDevices {
             return true;
         }
         self.stateless.remove(device);
-        let is_remembered = self.known.iter().any(|(_, known)| **known == *device);
+        let is_remembered = !self.shards_of(device).is_empty();
         if is_remembered && region.len() <= NAME_BYTES_MAX {
             self.stateless.insert(device.into(), region.into());
         }
@@ -229,7 +230,11 @@ mod tests {
             .iter()
             .map(|(shard, device)| (shard.0, &**device))
             .collect();
-        assert_eq!(known, [(0, "b"), (1, "a"), (1, "b")]);
+        assert_eq!(known, [(1, "a"), (0, "b"), (1, "b")]);
+        for (device, shards) in [("a", &[1][..]), ("ab", &[]), ("b", &[0, 1]), ("c", &[])] {
+            let found = Vec::from_iter(devices.shards_of(device).iter().map(|shard| shard.0));
+            assert_eq!(found, shards, "{device}");
+        }
         (0..2 * DEVICES_MAX).for_each(|number| devices.note(ShardIndex(2), &number.to_string()));
         devices.note(ShardIndex(0), &"x".repeat(NAME_BYTES_MAX + 1));
         assert_eq!(devices.known.len(), DEVICES_MAX);
