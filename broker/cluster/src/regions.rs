@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use meridian_base::runtime::{self, Tasks};
 use meridian_core::peers::received_within;
 use meridian_core::references::References;
@@ -32,6 +33,8 @@ const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one attempt to wait for commands on their way may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Shards that a start opens at the same time. Each one reads its state on a thread of its own.
+const OPENING_MAX: usize = 8;
 
 /// Whether all commands that this node had under way to a shard have an outcome by now. Waits for
 /// that, but not for long.
@@ -75,22 +78,10 @@ impl RegionShards {
         };
         let is_first = self.groups.shards.iter().next().is_none();
         // At the start, no shard runs before all are open: it would find no sessions in the others.
-        let mut opened = Vec::new();
-        if is_first {
-            let first = self.initial_map(&map);
-            self.groups.shards.current_map.replace(first.clone());
-            for (at, name) in first.names().iter().enumerate() {
-                if first.has_removed(name) {
-                    self.forget_removed(name).await;
-                    continue;
-                }
-                let index = ShardIndex(u16::try_from(at).unwrap_or(u16::MAX));
-                let init = self.groups.backend.group_init();
-                let with_replica = self.begins_with_replica(name, false);
-                let opening = self.replicas.open(index, name, &[], init, with_replica);
-                opened.push(opening.await?);
-            }
-        }
+        let mut opened = match is_first {
+            true => self.open_initial_shards(&map).await?,
+            false => Vec::new(),
+        };
         for region in map
             .regions
             .iter()
@@ -127,6 +118,32 @@ impl RegionShards {
             .vitals
             .open_and_close(&self.groups, &self.references);
         Ok(())
+    }
+
+    /// Opens the shards that the cluster began with. Unlike later ones, none needs another one.
+    async fn open_initial_shards(
+        &self,
+        map: &log::ShardMap,
+    ) -> Result<Vec<IdleShard>, OpenGroupError> {
+        let first = self.initial_map(map);
+        self.groups.shards.current_map.replace(first.clone());
+        let (mut openings, mut idle) = (Vec::new(), Vec::new());
+        for (at, name) in first.names().iter().enumerate() {
+            if first.has_removed(name) {
+                self.forget_removed(name).await;
+                continue;
+            }
+            let index = ShardIndex(u16::try_from(at).unwrap_or(u16::MAX));
+            let init = self.groups.backend.group_init();
+            let with_replica = self.begins_with_replica(name, false);
+            let opening = self.replicas.open(index, name, &[], init, with_replica);
+            openings.push(opening);
+        }
+        let mut in_order = stream::iter(openings).buffered(OPENING_MAX);
+        while let Some(opened) = in_order.next().await {
+            idle.push(self.replicas.add(opened?));
+        }
+        Ok(idle)
     }
 
     /// Whether a shard gets a replica at once if the node has none. Otherwise `replica_moves` gains
@@ -198,6 +215,7 @@ impl RegionShards {
                 with_replica,
             )
             .await?;
+        let opened = self.replicas.add(opened);
         self.groups.shards.current_map.replace(next);
         let founders: BTreeMap<NodeId, String> = region
             .founders

@@ -24,8 +24,8 @@ use crate::history::HistoryKeeper;
 use crate::router::ShardIndex;
 use crate::session::Registry;
 use crate::shards::{
-    Core, EffectSink, EventLimits, FixesQueue, GroupBackend, Shard, ShardContext, Shards,
-    run_upkeep,
+    Core, EffectSink, EventLimits, FixesQueue, GroupBackend, OpenedShard, Shard, ShardContext,
+    Shards, run_upkeep,
 };
 use crate::tracking::{Tracking, run_fixes, run_settings};
 
@@ -60,7 +60,7 @@ pub struct IdleShard {
 }
 
 impl Replicas {
-    /// Opens a shard, the next one of the map. Its region moves there from the shards named
+    /// Opens a shard for [`Replicas::add`]. Its region moves there from the shards named
     /// `sources`. Regardless of `with_replica`, the shard has a replica in use if this node
     /// [stores](Replicas::stores) it, or founds it alone.
     pub async fn open(
@@ -70,23 +70,22 @@ impl Replicas {
         sources: &[String],
         init: GroupInit,
         with_replica: bool,
-    ) -> Result<IdleShard, OpenGroupError> {
+    ) -> Result<OpenedShard, OpenGroupError> {
         let init = (with_replica || self.backend.needs_replica(name, init)).then_some(init);
         let sources = sources.iter().filter_map(|name| self.shards.named(name));
         let sources = sources.map(|shard| Arc::clone(&shard.state)).collect();
         let effects = |core: &Core| self.effects(index, core, sources);
-        let opened = self
-            .shared
-            .open_shard((index, name), effects, &self.backend, init)
-            .await?;
+        let opening = (self.shared).open_shard((index, name), effects, &self.backend, init);
+        opening.await
+    }
+
+    /// Adds a shard to those of the node. It must be the next one of the map.
+    pub fn add(&self, opened: OpenedShard) -> IdleShard {
+        let (index, fixes) = (opened.shard.index, opened.fixes);
         self.shards.add(opened.shard);
         let mut tasks = self.tasks.lock();
         tasks.entry(index).or_default().extend(opened.tasks);
-        drop(tasks);
-        Ok(IdleShard {
-            index,
-            fixes: opened.fixes,
-        })
+        IdleShard { index, fixes }
     }
 
     /// Starts the tasks of a shard.

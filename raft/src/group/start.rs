@@ -84,7 +84,10 @@ impl AnyGroup {
         transport: &'a Transport,
         init: GroupInit,
     ) -> BoxFuture<'a, Result<(), OpenGroupError>> {
-        let opening = Box::pin(read_stored(storage, self.name(), machine, options));
+        let (storage, group) = (storage.clone(), self.name().to_owned());
+        let stores_each_commit = options.stores_each_commit;
+        let read = move || read_stored(&storage, &group, machine, stores_each_commit);
+        let opening = Box::pin(async { spawn_blocking(read).await.map_err(io::Error::other)? });
         Box::pin(self.occupy(opening, options, transport, init))
     }
 
@@ -249,12 +252,12 @@ async fn start_raft(
 }
 
 /// Opens the log and the state of a group, after finishing an interrupted installation of a
-/// snapshot.
-async fn read_stored(
+/// snapshot. Blocks for seconds if the state is large.
+fn read_stored(
     storage: &Storage,
     group: &str,
     machine: Box<dyn AnyMachine>,
-    options: &GroupOptions,
+    stores_each_commit: bool,
 ) -> io::Result<OpenReplica> {
     // The next start would delete the log of this replica.
     if storage.is_dropping(group)? {
@@ -262,9 +265,7 @@ async fn read_stored(
             "the deletion of its former replica has failed: restart this node",
         ));
     }
-    let (of, name) = (storage.clone(), group.to_owned());
-    let finished = spawn_blocking(move || snapshot::finish_interrupted(&of, &name)).await;
-    finished.map_err(io::Error::other)??;
+    snapshot::finish_interrupted(storage, group)?;
     let log = LogStore::open(storage, group)?;
     let fingerprints = Fingerprints::default();
     let machine = Machine::open(
@@ -274,7 +275,7 @@ async fn read_stored(
         log.clone(),
         fingerprints.clone(),
     )?;
-    if options.stores_each_commit {
+    if stores_each_commit {
         log.store_each_commit();
     }
     Ok(OpenReplica {

@@ -84,7 +84,7 @@ use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 use meridian_raft::{Attachment, Group, StateReader};
 use meridian_shard::{Admission, NodeRun, Offset, Reply, ShardState, log};
-pub use open::{Core, ShardContext};
+pub use open::{Core, OpenedShard, ShardContext};
 pub use outline::ShardOutline;
 pub use overload::run as run_overload_check;
 use parking_lot::{Mutex, RwLock};

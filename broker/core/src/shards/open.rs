@@ -47,7 +47,8 @@ pub struct ShardContext {
     pub unread: Option<Offset>,
 }
 
-pub(crate) struct OpenedShard {
+/// A shard that processes its log, and is not yet among the shards of the node.
+pub struct OpenedShard {
     pub(crate) shard: Shard,
     pub(crate) fixes: FixesQueue,
     pub(crate) tasks: [Task; 2],
