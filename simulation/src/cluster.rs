@@ -57,6 +57,8 @@ struct Running {
     /// Set once the node serves clients.
     node: Option<Arc<Node>>,
     wires: Vec<Weak<Wire>>,
+    /// By group, the time that the node needs more to open its replica.
+    opening_delays: BTreeMap<String, Nanos>,
 }
 
 /// Starts background work on a node.
@@ -127,6 +129,12 @@ impl Cluster {
             careless,
             founded_in_error: Mutex::default(),
         })
+    }
+
+    /// Lets node `id` take longer to open its replica of `group`, as with a large state.
+    pub fn delay_opening(&self, id: u64, group: &str, delay: Nanos) {
+        let mut nodes = self.nodes.lock();
+        (nodes.entry(id).or_default().opening_delays).insert(group.to_owned(), delay);
     }
 
     /// Whether this is a light run that provokes a defect. Its steps have fixed times, so its nodes
@@ -582,7 +590,9 @@ impl NodeStandIn for NodeGroups {
                 let (rng, longest) = &mut *self.opening.lock();
                 rng.u64(..*longest)
             };
-            cluster.sim.sleep(takes).await;
+            let delay = (cluster.nodes.lock().get(&self.node))
+                .and_then(|running| running.opening_delays.get(vacant.name()).copied());
+            cluster.sim.sleep(takes + delay.unwrap_or(0)).await;
             let group = &cluster.groups[vacant.name()];
             group
                 .open(self.node, vacant, machine, transport, init)

@@ -12,5 +12,6 @@ mod outages;
 mod redelivery;
 mod rules;
 mod seeds;
+mod starts;
 mod support;
 mod tables;

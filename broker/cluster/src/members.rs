@@ -288,7 +288,7 @@ async fn step(
         && group.status().voters.contains_key(&to)
         && is_ready(placer, group, to)
     {
-        if has_state(placer, group, to).await {
+        if can_do_all_work(placer, group, to).await {
             hand_over(group, to).await;
         }
         return;
@@ -316,7 +316,7 @@ async fn step(
         return;
     };
     let recently = transferred.is_some_and(|when| runtime::since(when) < TRANSFER_INTERVAL);
-    if recently || !is_ready(placer, group, to) || !has_state(placer, group, to).await {
+    if recently || !is_ready(placer, group, to) || !can_do_all_work(placer, group, to).await {
         return;
     }
     *transferred = Some(runtime::now());
@@ -337,6 +337,12 @@ async fn hand_over(group: &AnyGroup, to: NodeId) {
             )
         }
     }
+}
+
+/// Whether `node` can do all the work of a leader of `group`. It runs neither sinks nor the
+/// handover to queues before all its shards are open. Only an unfit leader does not wait for that.
+async fn can_do_all_work(placer: &GroupPlacer, group: &AnyGroup, node: NodeId) -> bool {
+    !placer.vitals.is_starting(node) && has_state(placer, group, node).await
 }
 
 /// Whether `node` has the present state of `group`. A new voter may still have its replica aside,

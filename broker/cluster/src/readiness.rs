@@ -117,6 +117,15 @@ impl Readiness {
         self.lacking_except(Shard::is_down)
     }
 
+    /// Lets the other nodes hand leaderships to this one, as soon as it lacks no group. A long
+    /// start returns before that, so that operators can reach the API.
+    pub async fn announce_started(self: Arc<Self>) {
+        while !self.lacking_groups().is_empty() {
+            runtime::sleep_interval(POLL_INTERVAL).await;
+        }
+        self.links.vitals.announce_started();
+    }
+
     /// Whether another node would serve the clients of a shard no better than this one.
     fn lacks_everywhere(&self, shard: &Shard) -> bool {
         let (status, peers) = (

@@ -41,7 +41,7 @@ pub async fn run(
         let delay_ms = (groups.shards).own_absence_delay_ms(&agreed.settings().shards);
         (groups.shards).set_absence_delay(delay_ms.max(vitals.absence_delay_ms()));
         let own = vitals.own(settings, one_way_links, interest, delay_ms);
-        let state = |report: &v1::Vitals| (report.disk, report.slow, report.stopping);
+        let state = |it: &v1::Vitals| (it.disk, it.slow, it.starting, it.stopping);
         let differs = |last: &v1::Vitals| state(last) != state(&own);
         let has_changed = last_report.as_ref().is_some_and(|(_, last)| differs(last));
         if has_changed

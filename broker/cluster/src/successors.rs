@@ -48,7 +48,7 @@ pub async fn hand_over_leads(placer: &GroupPlacer, deadline: Instant) {
 }
 
 /// Returns the other voters of a group that can lead it: they answer and are not about to stop.
-/// Those with a full or slow disk count only if there are no others.
+/// Those with a full or slow disk, and then those that start, count only if there are no others.
 fn successors(placer: &GroupPlacer, group: &meridian_raft::GroupStatus) -> Vec<NodeId> {
     let stopping = placer.vitals.stopping();
     let unfit = placer.unfit();
@@ -59,9 +59,9 @@ fn successors(placer: &GroupPlacer, group: &meridian_raft::GroupStatus) -> Vec<N
     let peers = peers.iter().filter(|peer| answers(peer));
     let able = peers.map(|peer| peer.node);
     let able = able.filter(|id| group.voters.contains_key(id) && !stopping.contains(id));
-    let able: Vec<NodeId> = able.collect();
-    let fit: Vec<NodeId> = (able.iter().copied())
-        .filter(|id| !unfit.contains(id))
-        .collect();
-    if fit.is_empty() { able } else { fit }
+    let drawbacks = |id: &NodeId| (unfit.contains(id), placer.vitals.is_starting(*id));
+    let able = Vec::from_iter(able.map(|id| (drawbacks(&id), id)));
+    let fewest = able.iter().map(|(drawbacks, _)| drawbacks).min();
+    let best = able.iter().filter(|(own, _)| Some(own) == fewest);
+    best.map(|(_, id)| *id).collect()
 }

@@ -1,6 +1,6 @@
-//! State of the nodes: each one reports its disk, its clock and its overloads, twice a second and
-//! whenever its disk changes. The messages of [busy devices](meridian_base::device_rates) go with
-//! these reports.
+//! State of the nodes: each one reports its disk, its clock and its overloads, twice a second, and
+//! at once when its disk changes, its start ends or it stops. The messages of
+//! [busy devices](meridian_base::device_rates) go with these reports.
 //!
 //! `space, flush times, clock ─► **vitals** ─► preferred leaders (members), accepted commands
 //! (shards/intake), the time`. The messages are one-way: one that is lost is followed by the next.
@@ -38,6 +38,8 @@ pub struct Vitals {
     flush_times: FlushTimes,
     /// When this node's disk was last slow, and how long its flushes took then.
     slow: Mutex<Option<(Instant, Duration)>>,
+    /// Whether this node still opens its shards or applies their logs.
+    starting: AtomicBool,
     /// Whether this node is about to stop.
     stopping: AtomicBool,
     pub(super) clocks: Arc<Clocks>,
@@ -51,6 +53,7 @@ struct VitalsReport {
     disk: SpaceLevel,
     flush: Option<Duration>,
     slow: bool,
+    starting: bool,
     stopping: bool,
     absence_delay_ms: u32,
     settings: u64,
@@ -72,6 +75,7 @@ impl Vitals {
             space,
             flush_times,
             slow: Mutex::default(),
+            starting: AtomicBool::new(true),
             stopping: AtomicBool::new(false),
             others: Mutex::default(),
             changed: watch::Sender::new(()),
@@ -119,6 +123,7 @@ impl Vitals {
             }),
             slow: self.is_slow(),
             wall_ms: wall_ms(),
+            starting: self.starting.load(Ordering::Acquire),
             stopping: self.stopping.load(Ordering::Acquire),
             settings,
             one_way_links: u32::try_from(one_way_links).unwrap_or(u32::MAX),
@@ -145,6 +150,17 @@ impl Vitals {
         let reports = self.reports().into_iter();
         let same = reports.filter(|(_, report)| report.settings == fingerprint);
         same.map(|(node, _)| node).collect()
+    }
+
+    /// Tells the other nodes from now on that this one can do the work of a leader.
+    pub(super) fn announce_started(&self) {
+        self.starting.store(false, Ordering::Release);
+        self.changed.send_replace(());
+    }
+
+    /// Whether another node reports that it still opens its shards or applies their logs.
+    pub(crate) fn is_starting(&self, node: NodeId) -> bool {
+        (self.reports().get(&node)).is_some_and(|report| report.starting)
     }
 
     /// Tells the other nodes from now on that this one is about to stop, so that they hand it no
@@ -212,13 +228,14 @@ impl Vitals {
             disk: disk_from_wire(vitals.disk()),
             flush: (vitals.flush_us > 0).then(|| Duration::from_micros(vitals.flush_us)),
             slow: vitals.slow,
+            starting: vitals.starting,
             stopping: vitals.stopping,
             absence_delay_ms: vitals.absence_delay_ms,
             settings: vitals.settings,
             one_way_links: vitals.one_way_links,
         };
         let before = self.others.lock().insert(from, report);
-        let state = |report: VitalsReport| (report.disk, report.slow, report.stopping);
+        let state = |it: VitalsReport| (it.disk, it.slow, it.starting, it.stopping);
         if before.is_none_or(|before| state(before) != state(report)) {
             self.changed.send_replace(());
         }

@@ -187,6 +187,7 @@ impl Node {
         cluster.allow_replica_tasks();
         node.wait_for_right_to_serve(asked, startup).await?;
         node.wait_until_served(startup).await?;
+        node.spawn(Arc::clone(&cluster.readiness).announce_started());
         Ok(node)
     }
 
@@ -279,10 +280,12 @@ impl Node {
                         waited_s: ELECTION_TIMEOUT.as_secs(),
                     });
                 }
-                tracing::warn!(
-                    groups = waiting.join(", "),
-                    "Waiting for a majority of the nodes; until then, this node serves only requests that need none"
-                );
+                if cluster.readiness.catching_up(&waiting).is_none() {
+                    tracing::warn!(
+                        groups = waiting.join(", "),
+                        "Waiting for a majority of the nodes; until then, this node serves only requests that need none"
+                    );
+                }
                 return Ok(());
             }
             runtime::sleep(Duration::from_millis(10)).await;
