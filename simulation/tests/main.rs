@@ -4,6 +4,7 @@ mod conditions;
 mod consumers;
 mod defects;
 mod devices;
+mod erasures;
 mod fleet;
 mod jobs;
 mod leaders;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meridian_auth::{Scope, VisibleRegions};
 use meridian_core::severity::AlertSeverity;
+use meridian_core::shards::Shard;
 use meridian_geo_engine::Coordinate;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
@@ -48,13 +49,18 @@ pub(crate) fn is_erased(node: &Node, name: &str, offset: u64) -> Result<bool, Si
     let Some(shard) = node.shards.named(name) else {
         return Ok(false);
     };
-    let events = shard.events(Offset(offset), 1).map_err(|error| {
+    is_erased_in(shard, Offset(offset)).map_err(|error| {
         SinkError::Retry(format!(
             "event {offset} of the shard {name} cannot be read: {error}"
         ))
-    })?;
+    })
+}
+
+/// The same for a reader that is no sink.
+pub(crate) fn is_erased_in(shard: &Shard, offset: Offset) -> std::io::Result<bool> {
+    let events = shard.events(offset, 1)?;
     let first = events.first();
-    Ok(first.is_some_and(|(at, event)| at.0 == offset && event.body.is_none()))
+    Ok(first.is_some_and(|(at, event)| *at == offset && event.body.is_none()))
 }
 
 pub(crate) fn is_critical(alert: &Alert) -> bool {

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::is_critical;
 use crate::acknowledgements::AcknowledgementIndex;
+use crate::alert_log::is_erased_in;
 use crate::critical_record::{CriticalRecord, OF_DEVICE_MAX, RECORDS_MAX};
 use crate::places::PlaceFences;
 
@@ -68,7 +69,7 @@ struct ShardSearch {
     /// Events that were read since the progress was stored.
     unstored: u64,
     /// The search goes on while the meta group cannot store these, because old events are deleted.
-    found: Vec<Alert>,
+    found: Vec<(Offset, Alert)>,
 }
 
 pub(super) async fn run(node: Arc<Node>) {
@@ -106,9 +107,10 @@ impl ShardSearch {
             };
             (*next, self.read_ms) = (offset.next(), last.at_ms);
             self.unstored += events.len() as u64;
-            let alerts = events.iter().filter_map(|(_, event)| new_alert(event));
-            self.found
-                .extend(alerts.filter(|alert| is_critical(node, alert)).cloned());
+            for (offset, event) in &events {
+                let alert = new_alert(event).filter(|alert| is_critical(node, alert));
+                (self.found).extend(alert.map(|alert| (*offset, alert.clone())));
+            }
         }
         Ok(())
     }
@@ -118,10 +120,10 @@ impl ShardSearch {
             return Ok(());
         }
         let places = PlaceFences::read(node);
-        self.found.retain(|alert| !places.is_visit(alert));
+        self.found.retain(|(_, alert)| !places.is_visit(alert));
         let keys = node.cluster.agreed.device_keys();
         let known = AcknowledgementIndex::read(node, Scope::cluster());
-        let record = |alert: &Alert| {
+        let record = |(_, alert): &(Offset, Alert)| {
             let key = keys.key(&alert.region, &alert.device).into_owned();
             let acknowledged = known.get(&alert.event_id);
             let record = CriticalRecord {
@@ -136,6 +138,7 @@ impl ShardSearch {
             let count = self.found.len().min(OF_DEVICE_MAX / 2);
             let part = self.found[..count].iter().map(record).collect();
             node.table(Scope::cluster()).insert_all_new(part).await?;
+            take_back_erased(node, shard, &self.found[..count]).await?;
             self.found.drain(..count);
         }
         let before_ms = self.read_ms;
@@ -146,6 +149,22 @@ impl ShardSearch {
         self.unstored = 0;
         Ok(())
     }
+}
+
+/// Removes the records whose alerts were erased since they were read. That erasure may have missed
+/// them.
+async fn take_back_erased(
+    node: &Node,
+    shard: &Shard,
+    stored: &[(Offset, Alert)],
+) -> Result<(), CriticalSearchError> {
+    for (offset, alert) in stored {
+        if is_erased_in(shard, *offset)? {
+            let records = node.table::<CriticalRecord>(Scope::cluster());
+            records.remove(&alert.event_id).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn first_unsearched(node: &Node, shard: &Shard) -> std::io::Result<Offset> {

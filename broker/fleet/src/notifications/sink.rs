@@ -2,6 +2,7 @@
 //!
 //! `event log ─► **sink** ─► pending alerts`. Its cursors move only after that.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use meridian_sinks::{
     Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
 };
 
+use super::erasure::erase_alerts;
 use super::pending::{ALERT_BYTES, AlertPlace, PENDING_BYTES_MAX, PendingAlert, PendingBatch};
 use super::rule::AlertRule;
 use super::sending::POLL_INTERVAL;
@@ -116,15 +118,34 @@ impl NotificationSink {
         Some(new.into_iter().chain(withdrawn).collect())
     }
 
-    /// Leaves out the alerts that were erased with their device while this sink waited.
-    fn without_erased(&self, alerts: &[PendingAlert]) -> Result<Vec<PendingAlert>, SinkError> {
-        let mut kept = Vec::new();
-        for alert in alerts {
-            if !alert_log::is_erased(&self.node, &alert.shard, alert.place.offset)? {
-                kept.push(alert.clone());
+    /// Those of `alerts` that were erased with their device by now, and the other ones.
+    fn erased_and_kept(
+        &self,
+        alerts: &[PendingAlert],
+    ) -> Result<(Vec<PendingAlert>, Vec<PendingAlert>), SinkError> {
+        long_work(alerts.len() * ALERT_BYTES, || {
+            let (mut erased, mut kept) = (Vec::new(), Vec::new());
+            for alert in alerts {
+                match alert_log::is_erased(&self.node, &alert.shard, alert.place.offset)? {
+                    true => erased.push(alert.clone()),
+                    false => kept.push(alert.clone()),
+                }
             }
+            Ok((erased, kept))
+        })
+    }
+
+    /// Takes back the alerts whose erasure has begun while `batch` was stored, and may have missed
+    /// them.
+    async fn take_back_erased(&self, batch: &PendingBatch) -> Result<(), SinkError> {
+        let (erased, _) = self.erased_and_kept(&batch.alerts)?;
+        if erased.is_empty() {
+            return Ok(());
         }
-        Ok(kept)
+        let ids = BTreeSet::from_iter(erased.iter().map(|alert| &alert.summary.event_id));
+        let is_erased = |alert: &AlertSummary| ids.contains(&alert.event_id);
+        let done = erase_alerts(&self.node, &is_erased).await;
+        done.map_err(|error| SinkError::Retry(error.to_string()))
     }
 
     async fn store(&mut self, alerts: &[PendingAlert]) -> Result<(), SinkError> {
@@ -149,12 +170,13 @@ impl NotificationSink {
             }
             runtime::sleep(POLL_INTERVAL).await;
         }
-        let kept = long_work(alerts.len() * ALERT_BYTES, || self.without_erased(alerts))?;
+        let (_, kept) = self.erased_and_kept(alerts)?;
         let Some(batch) = PendingBatch::new(kept) else {
             return Ok(());
         };
         let stored = table.put(batch.id(), |_| batch.clone()).await;
         self.not_before = runtime::now() + STORE_INTERVAL;
+        self.take_back_erased(&batch).await?;
         stored
             .map(drop)
             .map_err(|error| SinkError::Retry(error.to_string()))

@@ -6,9 +6,11 @@
 //! more at the end.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use meridian_auth::Scope;
-use meridian_core::shards::Shard;
+use meridian_base::runtime;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_node::node::Node;
 use meridian_queries::explanation::last_fixes;
 use meridian_queries::forget_search::{DEVICES_MAX, Forgotten, RowSearches};
@@ -23,6 +25,9 @@ use crate::vehicles;
 
 /// Rows of the history that one command erases.
 const ROWS_MAX: usize = 10_000;
+/// Time limit for [`catch_up_on_records`]. A change of the meta group has the same one.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Call it before an erasure. Data that this node's replicas and sources do not have yet would not
 /// be found.
@@ -65,12 +70,24 @@ pub async fn erase_devices(node: &Node, keys: HashSet<String>) -> Result<usize, 
     forgotten.clear_feeds(node).await?;
     let erased = erase_traces(node, forgotten).await?;
     // Sinks and the search for critical alerts may have read the events before these were erased.
+    // They look at the events again after each write, so only their earlier writes matter here.
+    catch_up_on_records(node).await?;
     records::remove(node, &RemovedOwner::devices(&forgotten.keys)).await?;
     // A scrub may have begun meanwhile.
     scrub_plan::schedule(node).await?;
     let letters = node.cluster.dead_letters.erase(&forgotten.keys).await;
     letters.map_err(|missed| RemovalError::LastDeadLetters { missed })?;
     Ok(erased)
+}
+
+/// Outlasts an election, because the erasure is half done.
+async fn catch_up_on_records(node: &Node) -> Result<(), RemovalError> {
+    let attempt = || async {
+        let has_all = node.cluster.meta.catch_up().await;
+        has_all.then_some(()).ok_or(CommandRefusal::Unavailable)
+    };
+    let caught_up = runtime::retry_until(runtime::now() + CATCH_UP_TIMEOUT, RETRY_DELAY, attempt);
+    caught_up.await.map_err(RemovalError::of_meta)
 }
 
 pub(super) fn require_settled_regions(node: &Node) -> Result<(), RemovalError> {
