@@ -112,6 +112,13 @@ pub struct Node {
 }
 
 impl Node {
+    async fn shutdown(&self) {
+        self.group.shutdown().await;
+        self.transport.shutdown().await;
+        // A flush that begins after the folder is deleted would keep the test from ending.
+        self.storage.stop_waiting();
+    }
+
     /// All commands that this node has applied.
     pub fn applied(&self) -> Vec<Bytes> {
         let mut commands = Vec::new();
@@ -283,15 +290,13 @@ impl Cluster {
     /// Shuts a node down.
     pub async fn stop(&mut self, id: u64) {
         let node = self.nodes.remove(&id).expect("it runs");
-        node.group.shutdown().await;
-        node.transport.shutdown().await;
+        node.shutdown().await;
     }
 
     /// Ends a node as a kill does: data that were not written to files are lost.
     pub async fn kill(&mut self, id: u64) {
         let node = self.nodes.remove(&id).expect("it runs");
-        node.group.shutdown().await;
-        node.transport.shutdown().await;
+        node.shutdown().await;
         // The store is still open, so the copy lacks the data in its memory.
         let copy = copied(self.folders[&id].path());
         drop(node);
