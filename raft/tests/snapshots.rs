@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use meridian_proto::NodeId;
 use meridian_raft::{GroupInit, GroupOptions};
 
-use crate::support::Cluster;
+use crate::support::{Cluster, MIN_FREE};
 
 fn short_log() -> GroupOptions {
     GroupOptions {
@@ -32,6 +32,68 @@ async fn purge_beyond(cluster: &Cluster, index: u64) {
             number += 1;
         }
     }
+}
+
+async fn wait_for_purge(cluster: &Cluster, node: u64) {
+    let started = Instant::now();
+    while cluster.nodes[&node].group.status().purged_index == 0 {
+        assert!(started.elapsed() < Duration::from_secs(30), "never purged");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Kills the node `away`, and lets the others flush their states once. Returns their leader.
+async fn flush_without(cluster: &mut Cluster, away: u64) -> u64 {
+    cluster.agreed().await;
+    cluster.kill(away).await;
+    for number in 0..short_log().flush_after_entries {
+        cluster.propose(&format!("meanwhile {number}")).await;
+    }
+    let leader = cluster.leader().await;
+    let follower = cluster.nodes.keys().find(|node| **node != leader);
+    wait_for_purge(cluster, *follower.expect("two nodes run")).await;
+    leader
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_missed_one_flush_gets_the_log() {
+    // A new leader does not know which entries the former one has.
+    for has_led in [false, true] {
+        let mut cluster = Cluster::start_with(3, short_log()).await;
+        let first = cluster.leader().await;
+        let away = if has_led { first } else { first % 3 + 1 };
+        let leader = flush_without(&mut cluster, away).await;
+        cluster.open(away, GroupInit::Join).await;
+        cluster.agreed().await;
+        let restorations = &cluster.nodes[&away].restorations.count;
+        assert_eq!(restorations.load(Ordering::Relaxed), 1, "only at its start");
+        wait_for_purge(&cluster, leader).await;
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nearly_full_disk_keeps_no_log_for_an_absent_member() {
+    let mut cluster = Cluster::start_with(3, short_log()).await;
+    let away = cluster.leader().await % 3 + 1;
+    let leader = flush_without(&mut cluster, away).await;
+    cluster.set_free(leader, MIN_FREE * 3 / 2);
+    wait_for_purge(&cluster, leader).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scrub_keeps_no_log_for_an_absent_member() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    cluster.kill(leader % 3 + 1).await;
+    for number in 0..20 {
+        cluster.propose(&format!("erased {number}")).await;
+    }
+    let scrub = cluster.nodes[&leader].group.purge_applied();
+    let scrubbed = tokio::time::timeout(Duration::from_secs(60), scrub).await;
+    scrubbed.expect("in time").expect("purged");
+    cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

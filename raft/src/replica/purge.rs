@@ -3,7 +3,11 @@
 //! `flush of the states ─► **purge** ─► openraft ─► log store`. Entries stay while the copy of the
 //! log or a member that gets a snapshot needs them. openraft would purge them during a snapshot.
 //! The member would then need another snapshot, and under load it would never catch up.
+//!
+//! For a member that is away, the leader delays a purge until the next flush. A flush may come at
+//! any moment, so a restart of a few seconds could otherwise need a snapshot.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use openraft::Raft;
@@ -36,12 +40,20 @@ impl LogPurge {
     /// Runs until the group stops.
     pub(crate) async fn run(mut self) {
         let mut flushes = self.log.flushes();
+        let mut last_flush = self.flushed_index();
+        let mut earlier_flush = last_flush;
         loop {
-            let flushed = self.raft.metrics().borrow_watched().snapshot;
-            let unneeded = flushed.and_then(|id| id.index().checked_sub(self.keep_entries));
-            let wanted = *self.wanted.borrow_and_update();
-            let unneeded = unneeded.max(wanted.min(flushed.map(|id| id.index())));
-            let upto = unneeded.and_then(|unneeded| self.purgeable(unneeded));
+            let flushed = self.flushed_index();
+            if flushed != last_flush {
+                (earlier_flush, last_flush) = (last_flush, flushed);
+            }
+            let wanted = flushed.min(*self.wanted.borrow_and_update());
+            let [unneeded_earlier, unneeded] = [earlier_flush, last_flush]
+                .map(|flush| wanted.max(flush.and_then(|at| at.checked_sub(self.keep_entries))));
+            let mut upto = unneeded.and_then(|unneeded| self.purgeable(unneeded));
+            if self.may_have_member_in(unneeded_earlier..unneeded) && !self.space.is_tight() {
+                upto = upto.min(unneeded_earlier);
+            }
             let purged = self.log.purged().map(|id| id.index());
             if let Some(upto) = upto.filter(|upto| Some(*upto) > purged)
                 && self.raft.trigger().purge_log(upto).await.is_err()
@@ -67,6 +79,19 @@ impl LogPurge {
                 return;
             }
         }
+    }
+
+    fn flushed_index(&self) -> Option<u64> {
+        let flushed = self.raft.metrics().borrow_watched().snapshot;
+        flushed.map(|id| id.index())
+    }
+
+    /// Whether this node leads, and the log of a member may end at one of `indexes`. A new leader
+    /// does not know where the log of an absent member ends.
+    fn may_have_member_in(&self, indexes: Range<Option<u64>>) -> bool {
+        let members = self.raft.metrics().borrow_watched().replication.clone();
+        let mut members = members.into_iter().flatten();
+        members.any(|(_, last)| last.is_none_or(|id| indexes.contains(&Some(id.index()))))
     }
 
     /// The last entry that may be purged, if the state does not need those up to `unneeded`.
