@@ -271,6 +271,8 @@ impl RaftNetworkV2<Types> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        // The transport reports an absent node, so its many attempts need no warnings.
+        let link = self.link(&option).await?;
         // The member gets a newer state, but openraft continues behind the flushed one.
         let flushed = own.meta.last_log_id.map_or(0, |id| id.index());
         let under_way = self
@@ -278,7 +280,7 @@ impl RaftNetworkV2<Types> for MemberClient {
             .begin(crate::random::random(), self.target, flushed);
         tokio::select! {
             biased;
-            sent = self.send_snapshot(&vote, &option) => {
+            sent = self.send_snapshot(&vote, link) => {
                 match &sent {
                     Ok(_) => {
                         tracing::info!(group = %self.group, peer = self.target, "Sent a snapshot");

@@ -7,7 +7,6 @@ use std::time::Duration;
 use meridian_proto::raft::v1;
 use openraft::alias::VoteOf;
 use openraft::error::RPCError;
-use openraft::network::RPCOption;
 use openraft::raft::SnapshotResponse;
 use tokio::sync::mpsc;
 
@@ -15,7 +14,7 @@ use super::MemberClient;
 use crate::codec::{self, Types};
 use crate::random::random;
 use crate::replica::snapshot::Piece;
-use crate::transport::{Lane, PendingAnswer};
+use crate::transport::{Lane, Link, PendingAnswer};
 
 /// Maximum of unanswered snapshot chunks.
 const CHUNKS_INFLIGHT_MAX: usize = 4;
@@ -30,9 +29,8 @@ impl MemberClient {
     pub(super) async fn send_snapshot(
         &self,
         vote: &VoteOf<Types>,
-        option: &RPCOption,
+        link: Arc<Link>,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        let link = self.link(option).await?;
         let snapshot = random();
         let (sender, mut pieces) = mpsc::channel(1);
         // The producer ends when the receiver of its pieces is dropped.
