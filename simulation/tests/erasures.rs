@@ -7,6 +7,7 @@ use meridian_auth::Scope;
 use meridian_fleet::notifications::{self, AlertRule, Channel, Channels, RuleRecipient};
 use meridian_node::node::Node;
 use meridian_shard::{facts, log};
+use meridian_simulation::clients::Environment;
 use meridian_simulation::cluster::Cluster;
 use meridian_simulation::defect::Plan;
 use meridian_simulation::layout::Layout;
@@ -34,8 +35,7 @@ async fn save_rule(node: Arc<Node>) {
     saved.await.unwrap();
 }
 
-/// The last steps of an erasure. Its earlier ones can raise alerts themselves.
-async fn erase(node: Arc<Node>, device: String) {
+async fn erase_events(node: Arc<Node>, device: String) {
     assert!(node.broker.tracking.catch_up_all().await);
     let mut erase = log::EraseEvents::default();
     for (offset, event) in events(&node, 0) {
@@ -48,6 +48,11 @@ async fn erase(node: Arc<Node>, device: String) {
     let command = log::command::Body::EraseEvents(erase);
     let shard = node.shards.named(REGION).unwrap();
     shard.propose(command).await.unwrap();
+}
+
+/// The last steps of an erasure. Its earlier ones can raise alerts themselves.
+async fn erase(node: Arc<Node>, device: String) {
+    erase_events(Arc::clone(&node), device.clone()).await;
     assert!(node.cluster.meta.catch_up().await);
     for key in records_with(&node, &device) {
         if key.starts_with(facts::CRITICAL_ALERT) {
@@ -66,35 +71,61 @@ fn records_with(node: &Node, text: &str) -> BTreeSet<String> {
     found.map(|(key, _)| key.to_owned()).collect()
 }
 
-#[test]
-fn an_alert_on_its_way_to_the_next_record_is_erased_too() {
-    let sim = Sim::new(1);
-    let _guard = SimRuntime::enter(&sim);
-    let cluster = Cluster::new(&sim, Layout::with_region(REGION), Plan::Ordinary);
-    let environment = failovers::start(&cluster, |node| {
+/// Starts the nodes with the rule. Returns the leader of the region, too.
+fn start_with_rule(cluster: &Arc<Cluster>) -> (Environment, Arc<Node>) {
+    let environment = failovers::start(cluster, |node| {
         meridian_queries::answer_other_nodes(node);
         notifications::start(node, Arc::new(Channels::default()));
         meridian_fleet::critical_alerts::start(node);
         node.spawn(alert_feed::run(Arc::clone(node)));
     });
-    let first = leader(&cluster, REGION);
-    call(&sim, first.id.0, save_rule(Arc::clone(&first)));
+    let first = leader(cluster, REGION);
+    call(&cluster.sim, first.id.0, save_rule(Arc::clone(&first)));
+    (environment, first)
+}
+
+fn raise(environment: &Environment, device: String, alarm: &str) {
+    let fix = format!(r#"{{"ts":1764000000,"lat":50,"lon":25,"alarm":"{alarm}"}}"#);
+    let (sim, environment) = (&environment.cluster.sim, environment.clone());
+    call(sim, CLIENTS, async move {
+        let mut tracker = Tracker::connect(&environment, REGION, &device).await;
+        tracker.send(&fix).await;
+    });
+}
+
+#[test]
+fn a_repeated_batch_takes_back_the_erased_alerts_of_its_first_attempt() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = Cluster::new(&sim, Layout::with_region(REGION), Plan::Ordinary);
+    let ((environment, node), device) = (start_with_rule(&cluster), "erased-van");
+    raise(&environment, device.to_owned(), "door");
+    sim.run_until(sim.now() + 3 * SECOND, || false);
+    let batch = alert_feed::alerts(&node, 0);
+    // The erasure has searched the records before the first attempt stored the alert.
+    let erasure = erase_events(Arc::clone(&node), device.to_owned());
+    call(&sim, node.id.0, erasure);
+    assert!(!records_with(&node, device).is_empty());
+    let repetition = alert_feed::repeat(Arc::clone(&node), batch);
+    call(&sim, node.id.0, repetition);
+    assert_eq!(records_with(&node, device), BTreeSet::new());
+    cluster.end();
+}
+
+#[test]
+fn an_alert_on_its_way_to_the_next_record_is_erased_too() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = Cluster::new(&sim, Layout::with_region(REGION), Plan::Ordinary);
+    let (environment, first) = start_with_rule(&cluster);
     for id in cluster.ids {
         cluster.disks.slow(*id, 40 * MS);
     }
-    let raise = |device: String, alarm: &str| {
-        let fix = format!(r#"{{"ts":1764000000,"lat":50,"lon":25,"alarm":"{alarm}"}}"#);
-        let environment = environment.clone();
-        call(&sim, CLIENTS, async move {
-            let mut tracker = Tracker::connect(&environment, REGION, &device).await;
-            tracker.send(&fix).await;
-        });
-    };
-    raise("kept".to_owned(), "sos");
+    raise(&environment, "kept".to_owned(), "sos");
     let (mut rng, mut left) = (sim.rng("erasures"), Vec::new());
     for round in 0..60 {
         let device = format!("erased-{round:02}");
-        raise(device.clone(), ["sos", "door"][round % 2]);
+        raise(&environment, device.clone(), ["sos", "door"][round % 2]);
         // The sink takes the alert in the first moments, so many erasures begin at once.
         let delay = rng.u64(..SECOND).saturating_sub(250 * MS);
         sim.run_until(sim.now() + delay, || false);

@@ -61,7 +61,8 @@ fn logged_cursor(node: &Node) -> Option<u64> {
     shard(node).outline().sink_cursor(NotificationSink::KIND)
 }
 
-fn alerts(node: &Node, from: u64) -> Vec<EventRecord> {
+/// The alerts in the event log of the region, from the offset `from` on.
+pub fn alerts(node: &Node, from: u64) -> Vec<EventRecord> {
     let events = events(node, from).into_iter();
     let alerts = events.filter_map(|(offset, event)| match &event.body {
         Some(log::event::Body::Alert(alert)) => Some(EventRecord {
@@ -81,13 +82,24 @@ pub fn has_unconfirmed_alarm(node: &Node) -> bool {
     unconfirmed.any(|record| matches!(record.event, Event::Alert(alert) if alert.r#type == "alarm"))
 }
 
-/// Runs the sink whenever `node` leads the shard of the region.
-pub async fn run(node: Arc<Node>) {
+fn feed_and_sink(node: Arc<Node>) -> (Arc<AlertFeed>, NotificationSink) {
     let feed = Arc::new(AlertFeed {
         node: Arc::clone(&node),
         confirmed: Mutex::default(),
     });
-    let mut sink = NotificationSink::new(node, feed.clone());
+    (Arc::clone(&feed), NotificationSink::new(node, feed))
+}
+
+/// Writes `batch` again, as the driver does after a failure.
+pub async fn repeat(node: Arc<Node>, batch: Vec<EventRecord>) {
+    let (_, mut sink) = feed_and_sink(node);
+    let cursors = sink.open(&[REGION.to_owned()]).await.unwrap();
+    sink.write(&batch, &cursors).await.unwrap();
+}
+
+/// Runs the sink whenever `node` leads the shard of the region.
+pub async fn run(node: Arc<Node>) {
+    let (feed, mut sink) = feed_and_sink(node);
     loop {
         runtime::sleep(POLL_INTERVAL).await;
         if shard(&feed.node).leading.leads()

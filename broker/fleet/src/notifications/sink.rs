@@ -135,10 +135,10 @@ impl NotificationSink {
         })
     }
 
-    /// Takes back the alerts whose erasure has begun while `batch` was stored, and may have missed
-    /// them.
-    async fn take_back_erased(&self, batch: &PendingBatch) -> Result<(), SinkError> {
-        let (erased, _) = self.erased_and_kept(&batch.alerts)?;
+    /// Takes back the alerts whose erasure has begun while they were stored, and may have missed
+    /// them. An earlier attempt may have stored those that this one has left out.
+    async fn take_back_erased(&self, alerts: &[PendingAlert]) -> Result<(), SinkError> {
+        let (erased, _) = self.erased_and_kept(alerts)?;
         if erased.is_empty() {
             return Ok(());
         }
@@ -172,11 +172,11 @@ impl NotificationSink {
         }
         let (_, kept) = self.erased_and_kept(alerts)?;
         let Some(batch) = PendingBatch::new(kept) else {
-            return Ok(());
+            return self.take_back_erased(alerts).await;
         };
         let stored = table.put(batch.id(), |_| batch.clone()).await;
         self.not_before = runtime::now() + STORE_INTERVAL;
-        self.take_back_erased(&batch).await?;
+        self.take_back_erased(alerts).await?;
         stored
             .map(drop)
             .map_err(|error| SinkError::Retry(error.to_string()))
