@@ -154,7 +154,8 @@ struct CachedPosition {
 /// device.
 #[derive(Debug)]
 pub struct PositionCache {
-    entries: HashMap<CompactString, CachedPosition>,
+    /// The boxes keep the table small. All replicas copy it at the same time when it grows.
+    entries: HashMap<CompactString, Box<CachedPosition>>,
     names: BTreeSet<Arc<str>>,
     places: Places,
 }
@@ -196,7 +197,7 @@ impl PositionCache {
                 fix: fix.clone(),
                 slot: self.places.add(name, fix.at),
             };
-            self.entries.insert(device.into(), entry);
+            self.entries.insert(device.into(), Box::new(entry));
             return;
         };
         let (slot, has_moved) = (entry.slot, entry.fix.at != fix.at);
