@@ -12,3 +12,17 @@ pub(crate) fn random() -> u64 {
 pub(crate) fn spread_size(bytes: usize) -> usize {
     bytes - random() as usize % (bytes / 4 + 1)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn spread_sizes_cover_the_last_quarter() {
+        let sizes = BTreeSet::from_iter((0..1000).map(|_| spread_size(12)));
+        assert_eq!(sizes, BTreeSet::from([9, 10, 11, 12]));
+        assert_eq!(spread_size(0), 0);
+    }
+}
