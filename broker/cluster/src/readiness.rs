@@ -166,8 +166,8 @@ impl Readiness {
         self.not_ready_except(|_| false)
     }
 
-    /// The result of [`Readiness::not_ready`] for a load balancer. While a leadership is
-    /// transferred, all nodes lack that leader for a moment, and the probe waits as clients do.
+    /// The result of [`Readiness::not_ready`] for a load balancer or a warning. While a leadership
+    /// is transferred, all nodes lack that leader for a moment, and the probe waits as clients do.
     pub async fn probe(&self) -> Option<NotReady> {
         let mut not_ready = None;
         let deadline = runtime::now() + PROBE_TIMEOUT;
@@ -317,7 +317,11 @@ pub async fn run_kept_out(
 pub async fn run(readiness: Arc<Readiness>, mut stop: watch::Receiver<bool>) {
     let mut logged: Option<NotReady> = None;
     while !*stop.borrow() {
-        let now = readiness.not_ready();
+        let now = tokio::select! {
+            biased;
+            _ = stop.changed() => return,
+            now = readiness.probe() => now,
+        };
         let kind = |state: &NotReady| (state.code(), state.next_step());
         if now.as_ref().map(kind) != logged.as_ref().map(kind) {
             match &now {
