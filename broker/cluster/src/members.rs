@@ -82,7 +82,10 @@ impl GroupPlacer {
         let placement = self.placement(&meta, group);
         let placement = placement.as_ref();
         let nodes = candidates(nodes, &without_room(&meta, group));
-        wanted((at, group), &nodes, &self.voting(&meta), &unfit, placement)
+        let mut target = wanted((at, group), &nodes, &self.voting(&meta), &unfit, placement);
+        drop(meta);
+        target.keep_usual_leader(|| self.groups.status(group)?.leader);
+        target
     }
 
     /// Returns the voters that a group is to have. They may not vote yet.

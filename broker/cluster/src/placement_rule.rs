@@ -74,6 +74,19 @@ pub struct TargetPlacement {
     pub voters: Vec<NodeId>,
     /// The leader, if any node may lead.
     pub leader: Option<NodeId>,
+    /// The node that would lead if no voter were drained or unfit, if it may lead.
+    usual_leader: Option<NodeId>,
+}
+
+impl TargetPlacement {
+    /// Lets the usual leader keep its group while another node is drained or unfit. The group does
+    /// not move to it meanwhile, because a leader of release 0.3 would hand the group back.
+    pub(super) fn keep_usual_leader(&mut self, present_leader: impl FnOnce() -> Option<NodeId>) {
+        let usual = self.usual_leader;
+        if usual.is_some() && usual != self.leader && usual == present_leader() {
+            self.leader = usual;
+        }
+    }
 }
 
 /// Returns the target for group number `at`: the operator's placement as far as its nodes are
@@ -102,11 +115,17 @@ pub(crate) fn wanted(
         .copied()
         .filter(|id| !nodes[id].draining && !nodes[id].leaving && !unfit.contains(id))
         .collect();
-    let leader = placement
-        .map(|placement| NodeId(placement.leader))
-        .filter(|leader| able.contains(leader))
-        .or_else(|| preferred(at, able));
-    TargetPlacement { voters, leader }
+    let leader_among = |candidates: &[NodeId]| {
+        placement
+            .map(|placement| NodeId(placement.leader))
+            .filter(|leader| candidates.contains(leader))
+            .or_else(|| preferred(at, candidates.to_vec()))
+    };
+    TargetPlacement {
+        leader: leader_among(&able),
+        usual_leader: leader_among(&voters).filter(|leader| able.contains(leader)),
+        voters,
+    }
 }
 
 /// Returns the nodes of `able` that have more one-way links than another one of them.
@@ -301,6 +320,21 @@ mod tests {
         assert_eq!(worse(&[(1, 1), (2, 1)]), [1, 2].map(NodeId));
         assert_eq!(worse(&[(1, 1), (2, 1), (3, 2)]), [NodeId(3)]);
         assert_eq!(worse(&[(1, 1), (2, 1), (3, 1), (4, 3)]), []);
+    }
+
+    #[test]
+    fn an_unfit_node_moves_only_its_own_groups_and_spreads_them_evenly() {
+        let (nodes, unfit) = (nodes(&["", "", ""]), BTreeSet::from([NodeId(1)]));
+        let next_leaders = |present: [u64; 6]| -> [u64; 6] {
+            std::array::from_fn(|at| {
+                let mut target = wanted((at, "hel"), &nodes, &three(&nodes), &unfit, None);
+                target.keep_usual_leader(|| Some(NodeId(present[at])));
+                target.leader.expect("two nodes are fit").0
+            })
+        };
+        assert_eq!(next_leaders([1, 2, 3, 1, 2, 3]), [2, 2, 3, 3, 2, 3]);
+        let of_release_0_3 = [2, 3, 2, 3, 2, 3];
+        assert_eq!(next_leaders(of_release_0_3), of_release_0_3);
     }
 
     #[test]
