@@ -16,8 +16,9 @@ BEHIND_SHARE = 0.8
 
 
 def run(timeline: Timeline, interval_s: int, factors: list[float],
-        is_normal: Callable[[Span], bool]) -> list[str]:
-    """Raises the load by each of the factors in turn. Returns what the nodes have done wrong."""
+        is_normal: Callable[[Span], bool], has_caught_up: Callable[[Span], bool]) -> list[str]:
+    """Raises the load by each of the factors in turn. Returns what the nodes have done wrong.
+    `is_normal` judges the devices, and `has_caught_up` also the consumer."""
     failures, first = [], len(timeline.phases)
     best_rate, megabytes_max = 0.0, None
     for factor in sorted(factors):
@@ -42,7 +43,7 @@ def run(timeline: Timeline, interval_s: int, factors: list[float],
         timeline.wait(STORED_S, is_normal)
 
     def has_recovered(second: Span) -> bool:
-        return is_normal(second) and timeline.overloaded_nodes() == 0
+        return has_caught_up(second) and timeline.overloaded_nodes() == 0
 
     with timeline.phase("recovery") as remarks:
         timeline.wait(NORMAL_S, has_recovered)
