@@ -9,8 +9,9 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{JoinHandle, Thread};
+use std::time::{Duration, Instant};
 
 use openraft::storage::IOFlushed;
 use rocksdb::{WriteBatch, WriteOptions};
@@ -20,7 +21,7 @@ use crate::codec::Types;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::Space;
 use crate::database::{Database, Family, log_tables};
-use crate::log_files::{CompactionRoom, LogAppender};
+use crate::log_files::{CompactionPace, CompactionRoom, LogAppender};
 use crate::stored_log::LogUpdate;
 
 /// Maximum of queued submissions. Further callers wait.
@@ -32,8 +33,6 @@ const BATCH_MAX: usize = 1024;
 const BATCH_DELAY: Duration = Duration::from_micros(200);
 /// A batch is closed at this number of bytes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
-/// Bytes that the compaction of the log files may copy between two rounds, at least.
-const COMPACTION_STEP_BYTES: usize = 1 << 20;
 
 /// A change in one column, or in the log of a group.
 pub(crate) enum ColumnChange {
@@ -86,15 +85,14 @@ impl Writer {
     fn run(mut self, mut submissions: mpsc::Receiver<WriteSubmission>) {
         let flushes = metrics::counter!("meridian_raft_flushes_total");
         let flush_seconds = metrics::histogram!("meridian_raft_flush_seconds");
-        let (mut expected, mut bytes) = (0, 0);
+        let (mut expected, mut pace) = (0, CompactionPace::default());
         loop {
-            if let Err(error) = self.compact(&submissions, bytes) {
-                return self.report(&error);
-            }
-            let Some(first) = submissions.blocking_recv() else {
-                return;
+            let first = match self.compact_until_submission(&mut submissions, &mut pace) {
+                Ok(Some(first)) => first,
+                Ok(None) => return,
+                Err(error) => return self.report(&error),
             };
-            bytes = size(&first);
+            let mut bytes = size(&first);
             let mut round = vec![first];
             if round.len() + submissions.len() < expected {
                 std::thread::sleep(BATCH_DELAY);
@@ -126,6 +124,7 @@ impl Writer {
             }
             self.flush_times.end(&flush_seconds);
             flushes.increment(1);
+            pace.note_append(bytes);
             complete(round);
         }
     }
@@ -135,26 +134,35 @@ impl Writer {
         self.store.failed(&reason);
     }
 
-    /// Frees log files until a submission waits. Makes at least one step, which may copy twice the
-    /// bytes of the last round, so that it keeps up under full load.
-    fn compact(
+    /// Frees log files, and returns the next submission; `None` if all senders are dropped. A step
+    /// that is due comes first, so that the compaction goes on under full load.
+    fn compact_until_submission(
         &mut self,
-        submissions: &mpsc::Receiver<WriteSubmission>,
-        round_bytes: usize,
-    ) -> io::Result<()> {
+        submissions: &mut mpsc::Receiver<WriteSubmission>,
+        pace: &mut CompactionPace,
+    ) -> io::Result<Option<WriteSubmission>> {
         while let LogTarget::Files(appender) = &mut self.target
             && appender.wants_compaction()
         {
-            appender.compact(CompactionRoom {
-                free_bytes: (self.space.measure_free()).saturating_sub(self.space.floor()),
-                is_tight: self.space.is_tight(),
-                step_bytes: COMPACTION_STEP_BYTES.max(2 * round_bytes),
-            })?;
-            if !submissions.is_empty() || submissions.is_closed() {
-                break;
+            let (now, is_tight) = (Instant::now(), self.space.is_tight());
+            let is_urgent = is_tight || !appender.files().is_rewritten();
+            let pause_end = pace.pause_end(now).filter(|_| !is_urgent);
+            if pause_end.is_none() {
+                appender.compact(CompactionRoom {
+                    free_bytes: (self.space.measure_free()).saturating_sub(self.space.floor()),
+                    is_tight,
+                    step_bytes: pace.step_bytes(),
+                })?;
+                pace.note_step(now, Instant::now());
+            }
+            if let Poll::Ready(submission) = receive_until(submissions, pause_end.unwrap_or(now)) {
+                return Ok(submission);
             }
         }
-        Ok(())
+        let submission = submissions.blocking_recv();
+        // The bytes that come between two passes are no backlog of the next one.
+        *pace = CompactionPace::default();
+        Ok(submission)
     }
 
     fn write(&mut self, round: &[WriteSubmission]) -> io::Result<()> {
@@ -190,6 +198,25 @@ impl Writer {
             (store.sweep(Family::Log, &options)).map_err(io::Error::other)?;
         }
         Ok(())
+    }
+}
+
+/// `blocking_recv` with a deadline, which tokio offers only inside a runtime.
+fn receive_until<T>(receiver: &mut mpsc::Receiver<T>, deadline: Instant) -> Poll<Option<T>> {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    loop {
+        let received = receiver.poll_recv(&mut Context::from_waker(&waker));
+        let rest = deadline.saturating_duration_since(Instant::now());
+        if received.is_ready() || rest.is_zero() {
+            return received;
+        }
+        std::thread::park_timeout(rest);
     }
 }
 

@@ -310,8 +310,20 @@ impl LogAppender {
             false => std::fs::remove_file(path)?,
         }
         // Files must vanish in order: a gap between two of them is damage.
-        File::open(&self.folder)?.sync_all()
+        File::open(&self.folder)?.sync_all()?;
+        if !(is_reused || is_retired || room.is_tight) {
+            close_in_background(freed);
+        }
+        Ok(())
     }
+}
+
+/// The file system frees the blocks of a deleted file when it is closed. That can take tens of
+/// milliseconds, for which no append should wait.
+fn close_in_background(deleted: LogFile) {
+    let thread = std::thread::Builder::new().name("log-file-close".to_owned());
+    // Without a thread, the file is closed here.
+    let _detached = thread.spawn(move || drop(deleted));
 }
 
 /// Makes the spare file, or a new one, the newest file.

@@ -115,7 +115,9 @@ fn is_due(index: &Index, (file_bytes, newest_bytes): (u64, u64), room: Compactio
     let needed = index.needed_bytes();
     let unneeded_max = match room.is_tight {
         true => needed / 8 + file_bytes / 2,
-        false => needed / 2 + 2 * file_bytes,
+        // Busy groups that purge in turns need half of the bytes. With a lower limit, their entries
+        // would be copied shortly before their purge.
+        false => needed + 2 * file_bytes,
     };
     older.sum::<u64>() + newest_bytes > needed + unneeded_max
 }

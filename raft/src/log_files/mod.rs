@@ -2,12 +2,13 @@
 //!
 //! `writer ─► appender ─► **log files** ─► log store`. Each flush appends one frame to the newest
 //! file ([`format`]). An [`index`] in memory has the place of each entry, and [`recovery`] builds
-//! it again at a start. [`compaction`] frees the oldest file.
+//! it again at a start. [`compaction`] frees the oldest file, at a [`pace`].
 
 mod appender;
 mod compaction;
 mod format;
 mod index;
+mod pace;
 mod recovery;
 
 use std::fs::File;
@@ -21,6 +22,7 @@ use bytes::Bytes;
 pub(crate) use compaction::CompactionRoom;
 pub(crate) use format::WATERMARK;
 use index::{Index, ValuePlace};
+pub(crate) use pace::CompactionPace;
 use parking_lot::RwLock;
 pub(crate) use recovery::{Recovered, RecoveryError, recover};
 

@@ -134,3 +134,29 @@ fn no_file_is_created_or_removed_in_a_lost_directory() {
     assert_eq!(subject.file_numbers(), before);
     subject.check();
 }
+
+#[test]
+fn the_entries_of_busy_groups_that_purge_in_turns_are_not_copied() {
+    const GROUPS: [&str; 3] = ["hel", "tku", "oul"];
+    const PURGE_AFTER: u64 = 60;
+    let files_begun = |compacts: bool| {
+        let mut subject = Subject::new(options(false));
+        for index in 0..4 * PURGE_AFTER {
+            subject.append(&GROUPS.map(|group| (group, entry(index, 0, &[7; 450]))));
+            for (turn, group) in (0..).zip(GROUPS) {
+                if index % PURGE_AFTER == turn * PURGE_AFTER / 3 {
+                    subject.append(&[(group, LogUpdate::Remove(0..index))]);
+                }
+            }
+            if compacts {
+                subject.compact_fully(AMPLE);
+            }
+        }
+        let numbers = subject.file_numbers();
+        assert_eq!(numbers[0] > 1, compacts);
+        numbers[numbers.len() - 1]
+    };
+    // The record of each freed file takes a few bytes.
+    let (with, without) = (files_begun(true), files_begun(false));
+    assert!(with < without + without / 10, "{with} files, not {without}");
+}
