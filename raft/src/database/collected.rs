@@ -47,8 +47,10 @@ const DEFERRED_BYTES_MAX: u64 = 192 << 20;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RowWrite {
     Now,
-    WhenDue,
     /// The same with pauses, while no other thread waits.
+    PacedNow,
+    WhenDue,
+    /// The same with such pauses.
     PacedWhenDue,
     /// Due rows stay deferred: a reader leaves their long write to the thread.
     Later,
@@ -165,7 +167,7 @@ impl CollectedChanges {
     fn may_defer(&self, deferred: &mut DeferredRows, rows: RowWrite) -> bool {
         let now = Instant::now();
         match rows {
-            RowWrite::Now => false,
+            RowWrite::Now | RowWrite::PacedNow => false,
             _ if deferred.is_paused(now) => false,
             RowWrite::Later => true,
             _ if self.must_make_room(deferred) => {
@@ -257,7 +259,7 @@ impl Database {
 
     /// The same, except for the rows that other groups than `group` defer.
     pub(crate) fn write_for_flush_of(&self, group: &GroupChanges) -> io::Result<()> {
-        self.write_collected(group)?;
+        drop(self.take_turn(group, RowWrite::PacedNow)?);
         self.write_all(RowWrite::Later)
     }
 
@@ -374,7 +376,8 @@ impl Database {
             return Ok(Vec::new());
         }
         let (prefix, before) = (&group.prefix[..], deferred.bytes());
-        let is_paced = rows == RowWrite::PacedWhenDue && !deferred.is_empty();
+        let is_paced =
+            matches!(rows, RowWrite::PacedNow | RowWrite::PacedWhenDue) && !deferred.is_empty();
         let may_pause = || is_paced && self.collected.has_time_for(group);
         let pace = &mut WritePace::new(&may_pause);
         let written = long_work(bytes, || {

@@ -26,13 +26,28 @@ impl GroupOptions {
     /// Defaults for `node`: a restart replays at most 20,000 entries or 256 MiB of a group's log.
     #[must_use]
     pub fn new(node: NodeId) -> Self {
+        // All replicas get the same entries. With equal limits, they would all flush and purge at
+        // the same moment, and no majority would be quick.
+        let own_limit = |limit: u64| limit - limit / 40 * (node.0 % 10);
         GroupOptions {
             node,
-            flush_after_entries: 20_000,
-            flush_after_bytes: 256 << 20,
+            flush_after_entries: own_limit(20_000),
+            flush_after_bytes: own_limit(256 << 20),
             keep_entries: 1000,
             uncopied_bytes_max: None,
             stores_each_commit: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbouring_nodes_flush_at_different_entries() {
+        let limit = |node| GroupOptions::new(NodeId(node)).flush_after_entries;
+        let limits = [1, 2, 3, 9, 10, u64::MAX].map(limit);
+        assert_eq!(limits, [19_500, 19_000, 18_500, 15_500, 20_000, 17_500]);
     }
 }
