@@ -511,6 +511,7 @@ fn settings(replication: usize) -> SharedSettings {
             devices_by_region: false,
             devices_by_tenant: false,
             infers_unseen: false,
+            staggers_blocks: false,
             driving: None,
         },
         inputs: vec![input("gps/{region}/{device}/position")],

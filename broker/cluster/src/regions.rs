@@ -331,10 +331,9 @@ impl RegionShards {
     /// Whether the log of `shard` has the settings of the cluster.
     pub(super) fn has_settings(&self, shard: &Shard) -> bool {
         let logged = *shard.outline().settings();
-        let mut wanted = self.placer.agreed.settings().in_log();
-        // It follows the format of the log, and is in no configuration.
-        wanted.infers_unseen = logged.infers_unseen;
-        logged == wanted
+        let agreed = self.placer.agreed.settings();
+        // The format of the log is in no configuration.
+        logged == agreed.in_log_of_format(logged.infers_unseen)
     }
 
     /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.

@@ -149,6 +149,7 @@ impl GeoConfig {
             // A fact of the cluster switches it on.
             devices_by_tenant: false,
             infers_unseen: false,
+            staggers_blocks: false,
             driving: has_rules.then(|| log::DrivingRules {
                 speed_limit_mps: self.speed_limit,
                 speeding_ms: ms(self.speed_limit_after),

@@ -2,6 +2,7 @@
 
 mod any_order;
 mod archive;
+mod blocks;
 mod cases;
 mod holds;
 mod travel;
@@ -69,6 +70,7 @@ impl Fleet {
             stops: Some(log::StopRules { radius_m, after_ms }),
             history,
             infers_unseen: true,
+            staggers_blocks: true,
             ..*self.shards[0].state.settings()
         };
         for at in 0..2 {

@@ -33,12 +33,19 @@ pub struct SharedSettings {
 impl SharedSettings {
     /// Returns the settings by which shards judge fixes. Their leaders have checked before, against
     /// the wall clock, whether a fix is in the future. The log's clock may lag behind that one
-    /// after a wrong clock was corrected. A leader clears `infers_unseen` before log format 7.
+    /// after a wrong clock was corrected.
     #[must_use]
     pub fn in_log(&self) -> log::Settings {
+        self.in_log_of_format(true)
+    }
+
+    /// The same for a log that may still lack format 7, and with it the rules of that format.
+    #[must_use]
+    pub fn in_log_of_format(&self, has_format_7: bool) -> log::Settings {
         log::Settings {
             max_future_ms: i64::MAX,
-            infers_unseen: true,
+            infers_unseen: has_format_7,
+            staggers_blocks: has_format_7,
             ..self.shards
         }
     }

@@ -43,10 +43,10 @@ pub async fn run(
         };
         (tracking.shards.have_format_7).fetch_or(has_format_7, Ordering::AcqRel);
         if shard.leading.leads() {
-            let mut settings = tracking.agreed.settings().in_log();
             let present = *shard.state.lock().settings();
+            let agreed = tracking.agreed.settings();
+            let mut settings = agreed.in_log_of_format(has_format_7 || present.infers_unseen);
             settings.devices_by_tenant |= present.devices_by_tenant;
-            settings.infers_unseen = has_format_7 || present.infers_unseen;
             if settings != present {
                 let proposed = shard.propose(log::command::Body::Settings(settings)).await;
                 if let Err(error) = proposed {

@@ -81,7 +81,9 @@ pub(super) fn points(bytes: &[u8]) -> Vec<TrackPoint> {
 }
 
 fn read_points(mut reader: BitReader<'_>) -> Option<Vec<TrackPoint>> {
-    read_record(&mut reader)?;
+    if !reader.is_empty() {
+        read_record(&mut reader)?;
+    }
     let mut points = Vec::with_capacity(block::POINTS_MAX);
     let (mut before, mut texts) = ([0; WORDS], Vec::new());
     while !reader.is_empty() {

@@ -13,10 +13,14 @@ use super::open_block;
 use super::point::{PointRole, TrackPoint};
 use super::way::{self, WayStep};
 use crate::log;
+use crate::part::hash_of;
 use crate::store::Writes;
 
 /// The way between two fixes is divided among the periods of at most this time before the second.
 pub(super) const STEP_MS_MAX: i64 = DAY_MS;
+
+/// A device that sends less often fills few blocks in an hour, so one more would cost much space.
+const STAGGERED_INTERVAL_MS_MAX: i64 = 30_000;
 
 /// The track in the notes of a device. A device that has none yet gets an empty one.
 pub(crate) fn from_notes(notes: &[u8]) -> log::DeviceTrack {
@@ -83,6 +87,8 @@ pub(crate) struct TrackWriter<'a> {
     pub(crate) device: &'a str,
     pub(crate) moves: u64,
     pub(crate) rules: log::HistoryRules,
+    /// See [`log::Settings::staggers_blocks`].
+    pub(crate) staggers_blocks: bool,
     /// The clock of the log.
     pub(crate) now_ms: i64,
     pub(crate) days: &'a mut HistoryDays,
@@ -116,13 +122,21 @@ impl TrackWriter<'_> {
             cover(&mut self.track.hour_extent, extent);
             cover(&mut self.track.open_extent, extent);
         }
-        self.add(point);
+        self.add_after(point, ts_ms.saturating_sub(before_ms));
     }
 
     /// Adds a point that is not older than the last accepted one.
     pub(crate) fn add(&mut self, point: TrackPoint) {
+        let last_ms = self.track.last.map_or(0, |last| last.ts_ms);
+        let interval_ms = point.fix.ts_ms.saturating_sub(last_ms);
+        self.add_after(point, interval_ms);
+    }
+
+    /// `interval_ms` is the time since the accepted point before, or 0 without one.
+    fn add_after(&mut self, point: TrackPoint, interval_ms: i64) {
         let hour = keys::hour_of(point.fix.ts_ms);
-        if hour != self.track.hour {
+        let begins_hour = hour != self.track.hour;
+        if begins_hour {
             self.flush();
             self.track.hour = hour;
         }
@@ -132,8 +146,13 @@ impl TrackWriter<'_> {
             keys::HELD
         };
         let mut open = self.open_block(kind).take().unwrap_or_default();
+        // All devices begin a block at the full hour. With equal sizes, a fleet would also complete
+        // each later block within one interval, and that work would delay its positions.
+        if begins_hour && self.staggers_blocks && interval_ms <= STAGGERED_INTERVAL_MS_MAX {
+            open.unused_points = hash_of(self.device) % POINTS_MAX as u32;
+        }
         open.point_count += 1;
-        if open.point_count as usize >= POINTS_MAX {
+        if (open.point_count + open.unused_points) as usize >= POINTS_MAX {
             let mut points = open_block::points(&open.points);
             points.push(point);
             return self.write_block(kind, hour, &points);

@@ -40,6 +40,7 @@ impl ShardState {
         };
         let mut writer = TrackWriter {
             rules,
+            staggers_blocks: self.settings.staggers_blocks,
             track: track::from_notes(notes),
             device,
             moves: self.engine.residence(device).moves().unwrap_or(0),

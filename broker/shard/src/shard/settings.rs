@@ -45,6 +45,7 @@ pub(super) fn default_settings() -> log::Settings {
         devices_by_region: false,
         devices_by_tenant: false,
         infers_unseen: false,
+        staggers_blocks: false,
         driving: None,
         stops: None,
         history: None,

@@ -465,6 +465,7 @@ fn settings(counts_messages: bool) -> Body {
         devices_by_region: false,
         devices_by_tenant: false,
         infers_unseen: counts_messages,
+        staggers_blocks: counts_messages,
         driving: Some(log::DrivingRules {
             speed_limit_mps: Some(10.0),
             speeding_ms: 2000,

@@ -388,6 +388,7 @@ fn settings(input: &mut Unstructured<'_>) -> Result<log::Settings> {
         devices_by_region: bool::arbitrary(input)?,
         devices_by_tenant: false,
         infers_unseen: true,
+        staggers_blocks: true,
         driving: maybe(input, |input| {
             Ok(log::DrivingRules {
                 speed_limit_mps: maybe(input, |input| Ok(few(input, 60)? as f64))?,
