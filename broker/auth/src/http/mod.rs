@@ -6,12 +6,14 @@
 //! clients wait for a place as long as CONNECT may take.
 
 mod answer;
+mod call_turns;
 mod question;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use answer::{AuthDecision, ServiceGrant};
+use call_turns::{CallTurn, CallTurns};
 use meridian_base::log_pace::LogPace;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
@@ -20,7 +22,6 @@ use meridian_http_client::{
     HttpClient, HttpClientLimits, HttpSendError, HttpTarget, OutgoingRequest,
 };
 pub(super) use question::AuthQuestion;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use ureq::http::{StatusCode, header};
 
 /// Maximum size of an answer, bytes.
@@ -46,7 +47,7 @@ pub struct HttpOptions {
 pub struct HttpAuth {
     options: HttpOptions,
     client: HttpClient,
-    turns: Arc<Semaphore>,
+    turns: Arc<CallTurns>,
     failure_log: LogPace,
 }
 
@@ -92,7 +93,7 @@ impl From<HttpSendError> for AuthServiceFailure {
 
 /// Keeps the place of a call and measures its duration, even if the client no longer waits for it.
 struct RunningCall {
-    _turn: OwnedSemaphorePermit,
+    _turn: CallTurn,
     began: Instant,
 }
 
@@ -115,7 +116,7 @@ impl HttpAuth {
         };
         Ok(HttpAuth {
             client: HttpClient::prepared(&options.target, limits)?,
-            turns: Arc::new(Semaphore::new(options.calls_max)),
+            turns: CallTurns::new(options.calls_max),
             failure_log: LogPace::new(LOGGED_PER_S),
             options,
         })
@@ -134,7 +135,7 @@ impl HttpAuth {
         until: Instant,
     ) -> Result<AuthDecision, AuthServiceFailure> {
         let left = until.saturating_duration_since(runtime::now());
-        let answer = match runtime::timeout(left, self.turn()).await {
+        let answer = match runtime::timeout(left, self.turns.take()).await {
             // Boxed, so that the future of each connection needs no room for a request.
             Ok(turn) => Box::pin(self.call(&question.to_body(), turn)).await,
             Err(_) => Err(AuthServiceFailure::Busy),
@@ -150,15 +151,10 @@ impl HttpAuth {
         answer
     }
 
-    async fn turn(&self) -> OwnedSemaphorePermit {
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
-        turn.expect("the semaphore is never closed")
-    }
-
     async fn call(
         &self,
         body: &Secret<Vec<u8>>,
-        turn: OwnedSemaphorePermit,
+        turn: CallTurn,
     ) -> Result<AuthDecision, AuthServiceFailure> {
         let began = runtime::now();
         let call = Arc::new(RunningCall { _turn: turn, began });
