@@ -28,6 +28,8 @@ use super::{opening, tenant};
 /// A CONNECT that waited no longer than this for earlier ones of the same client is carried out
 /// without a check whether the client is still connected.
 const UNCONTENDED_DELAY_MAX: Duration = Duration::from_millis(5);
+/// The same for the login. One hash of a password, or one call to a service, takes less.
+const QUICK_LOGIN_LATENCY_MAX: Duration = Duration::from_secs(1);
 
 /// Accepts or refuses the client.
 pub(super) async fn connect(
@@ -70,12 +72,14 @@ async fn admit(
         refer_to_another_server(conversation, &connect.client_id);
         return Ok(());
     }
+    let begun = runtime::now();
     let (client_id, assigned) = log_in(connect, broker, context, rates).await?;
+    let was_login_slow = runtime::since(begun) > QUICK_LOGIN_LATENCY_MAX;
     if broker.references.redirects_clients() {
         refer_to_another_server(conversation, &client_id);
         return Ok(());
     }
-    let turn = turn(broker, &client_id, packets).await;
+    let turn = turn(broker, &client_id, packets, was_login_slow).await;
     let _turn = turn.ok_or_else(|| Refusal::Gone.with(ReasonCode::ServerUnavailable))?;
     tenant::count_connection(broker, context, &client_id)?;
     let opened = opening::open(broker, context, connect, &client_id).await;
@@ -200,11 +204,13 @@ fn refer_to_another_server(conversation: &mut Conversation, client_id: &str) {
 }
 
 /// Waits for earlier CONNECTs of the same client id. Returns `None` if the client hung up
-/// meanwhile, so that an impatient client does not queue behind its own abandoned attempts.
+/// meanwhile, or during a slow login. An impatient client would otherwise queue behind its own
+/// abandoned attempts, or lose its next connection to one of them.
 async fn turn(
     broker: &Broker,
     client_id: &Text,
     packets: &mut PacketStream<impl ClientStream>,
+    was_login_slow: bool,
 ) -> Option<OwnedMutexGuard<()>> {
     let begun = runtime::now();
     let turn = broker.registry.turn(client_id).await;
@@ -216,8 +222,8 @@ async fn turn(
     }
     // A client that did not have to wait may have closed only its writing half, to read the
     // answer.
-    let is_late = runtime::since(begun) > UNCONTENDED_DELAY_MAX;
-    (!is_late || !packets.has_hung_up()).then_some(turn)
+    let is_late = was_login_slow || runtime::since(begun) > UNCONTENDED_DELAY_MAX;
+    (!is_late || !packets.has_hung_up(&broker.counters).await).then_some(turn)
 }
 
 /// Sends CONNACK, and the messages that an earlier connection has left unfinished.

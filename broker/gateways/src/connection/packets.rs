@@ -105,14 +105,18 @@ impl<S: ClientStream> PacketStream<S> {
     /// Reads data that the operating system has received, and waits for no others. Returns false if
     /// there are none.
     pub(super) async fn read_received(&mut self, counters: &Counters) -> bool {
+        matches!(self.try_read(counters).await, Some(Ok(1..)))
+    }
+
+    /// The result of that read; `None` if neither data nor the end of the stream have come.
+    async fn try_read(&mut self, counters: &Counters) -> Option<io::Result<usize>> {
         let has_unread = self.has_unread();
         let read = poll_fn(|context| self.poll_read(counters, context));
-        let read = match has_unread {
+        match has_unread {
             // The thread that polls the sockets may not be running, so yields are not enough.
             true => runtime::timeout(READINESS_TIMEOUT, read).await.ok(),
             false => read.now_or_never(),
-        };
-        matches!(read, Some(Ok(1..)))
+        }
     }
 
     /// Writes some of the waiting bytes. Without any, it is ready only for an error.
@@ -211,10 +215,12 @@ impl<S: ClientStream> PacketStream<S> {
         self.stream.socket().is_some_and(stream::has_unread)
     }
 
-    /// Whether the client has closed the connection and nothing that it sent before is left to
-    /// read, as far as the operating system can tell.
-    pub(super) fn has_hung_up(&self) -> bool {
-        self.input.is_empty() && self.stream.socket().is_some_and(stream::has_ended)
+    /// Whether the client has closed the connection, and has sent no further packet before. May
+    /// read input, because TLS and WebSocket announce the end with bytes of their own.
+    pub(super) async fn has_hung_up(&mut self, counters: &Counters) -> bool {
+        self.input.is_empty()
+            && (self.stream.socket().is_some_and(stream::has_ended)
+                || matches!(self.try_read(counters).await, Some(Ok(0) | Err(_))))
     }
 
     /// Sets how many bytes of the client wake the broker.

@@ -1,5 +1,6 @@
 //! A service of the operator that authenticates clients, and all its possible faults.
 
+mod abandoned;
 mod mock;
 
 use std::collections::BTreeMap;

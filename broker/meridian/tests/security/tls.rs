@@ -18,7 +18,7 @@ use crate::support::{Authority, Broker, Pair, free_port};
 
 type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
-fn handshake(port: u16, config: ClientConfig) -> std::io::Result<TlsStream> {
+pub(crate) fn handshake(port: u16, config: ClientConfig) -> std::io::Result<TlsStream> {
     let name = ServerName::try_from("127.0.0.1").unwrap();
     let connection = ClientConnection::new(Arc::new(config), name).unwrap();
     let socket = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port)))?;
