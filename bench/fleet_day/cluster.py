@@ -10,6 +10,7 @@ import random
 import re
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 
@@ -124,6 +125,11 @@ class Cluster:
         """How often the nodes have logged each warning and error, without its fields."""
         found = re.findall(r" (?:WARN|ERROR) \S+ (.*?)(?: \w+=.*)?$", self.servers.logs(), re.M)
         return collections.Counter(found)
+
+    def exit_after_panic(self) -> None:
+        """A node can go on after a panic, and the phases would then wait for their time limits."""
+        if panic := re.search(r"Thread \S+ panicked.*", self.servers.logs()):
+            sys.exit(f"a node has a defect, so its figures mean nothing: {panic[0][:500]}")
 
     def has_figures(self, device: str) -> bool:
         path = f"/api/v1/figures?device={device}"

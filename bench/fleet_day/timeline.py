@@ -87,6 +87,7 @@ class Timeline:
                   f"PUBACK p99 {cell(span.figures.quantile_ms('puback', 0.99))} ms, "
                   f"{span.cpu_s / span.seconds:.2f} cores, {megabytes:,.0f} MB",
                   file=sys.stderr, flush=True)
+            self.cluster.exit_after_panic()
 
     def seconds_to_sample(self) -> float:
         # The devices report each second, so samples in the middle of a second get one report.
