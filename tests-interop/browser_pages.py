@@ -7,8 +7,9 @@ import shutil
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
-# A busy machine draws the map slowly, because the tests have no graphics card.
-WAIT_TIMEOUT_MS = 120_000
+# Only a page that hangs may reach this limit. In a container, the threads of a browser compete with
+# those of all other tests, and a page needs ten times as long as it does alone.
+WAIT_TIMEOUT_MS = 400_000
 UNUSED_FEATURES = [
     # Parts of the browser's own window, each of which would start a process for each test.
     "SpareRendererForSitePerProcess", "InitialWebUI", "PreloadTopChromeWebUI",

@@ -98,7 +98,7 @@ def test_a_node_of_ones_own_has_no_card_and_says_how_to_get_streets(broker, open
 
 
 def test_each_of_the_five_things_to_try_takes_at_most_five_clicks(demo, open_page):
-    page = open_page(demo.url, map_kind="whole", has_service_worker=True, viewport=DESK)
+    page = open_page(demo.url, has_service_worker=True, viewport=DESK)
     page.evaluate(COUNT_CLICKS)
     card = page.get_by_role("complementary", name="Five things to try")
     expect(page.get_by_role("link", name="© OpenStreetMap contributors")).to_be_visible()
@@ -115,8 +115,6 @@ def test_each_of_the_five_things_to_try_takes_at_most_five_clicks(demo, open_pag
         drag_on_map(page)
         page.get_by_role("button", name="Save").click()
         until(lambda: call(demo, "GET", "fences/fence-1")[0] == 200)
-    # Drawing the streets without a graphics card would take most of the time.
-    page.locator(".map .canvas").evaluate("map => { map.style.width = map.style.height = '1px' }")
     pid_file = demo.folder / "node-3/pid"
     killed = pid_file.read_text().strip()
     with thing("Kill a node"):
