@@ -4,7 +4,7 @@ mod alerts;
 mod forgetting;
 mod regions;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_mqtt::packet::{QoS, Version};
 use serde_json::Value;
@@ -14,11 +14,17 @@ use crate::support::client::{Client, Login};
 
 const YARD: &str = r#"{"type":"Feature","id":"yard","properties":{"name":"The yard"},"geometry":{"type":"Polygon",
     "coordinates":[[[24.9,60.1],[25.0,60.1],[25.0,60.2],[24.9,60.2],[24.9,60.1]]]}}"#;
-const SOON: Duration = Duration::from_secs(5);
 
 fn now_s() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.expect("after 1970").as_secs()
+}
+
+/// The time of the first call in this test. Fixes that count their ages from it keep their
+/// distances, however long the test takes.
+fn begun_s() -> u64 {
+    thread_local!(static BEGUN_S: u64 = now_s());
+    BEGUN_S.with(|begun_s| *begun_s)
 }
 
 fn client(port: u16, id: &str) -> Client {
@@ -27,9 +33,9 @@ fn client(port: u16, id: &str) -> Client {
     client
 }
 
-/// Publishes a fix of `ago_s` seconds ago.
+/// Publishes a fix of `ago_s` seconds before [`begun_s`].
 fn publish(client: &mut Client, region: &str, device: &str, ago_s: u64, lat: f64) {
-    let ts = now_s() - ago_s;
+    let ts = begun_s() - ago_s;
     let payload = format!(r#"{{"ts":{ts},"lat":{lat},"lon":24.95}}"#);
     let topic = format!("gps/{region}/{device}/position");
     assert!(

@@ -1,12 +1,13 @@
 //! The alerts of a device when fences change, and those about its driving.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_mqtt::packet::QoS;
 use serde_json::Value;
 
-use super::{SOON, YARD, client, delete, now_s, publish, put_fence};
-use crate::support::Broker;
+use super::{YARD, begun_s, client, delete, publish, put_fence};
+use crate::support::client::WAIT;
+use crate::support::{Broker, becomes_true};
 
 #[test]
 fn a_new_fence_around_a_parked_truck_raises_no_alert_until_the_fence_is_deleted() {
@@ -21,11 +22,11 @@ fn a_new_fence_around_a_parked_truck_raises_no_alert_until_the_fence_is_deleted(
     );
     let warning = answer["warnings"][0].as_str().expect("a warning");
     assert!(warning.contains("dwell_s"), "{warning}");
-    let deadline = Instant::now() + SOON;
-    while broker.get("devices/truck")["fences"][0] != "yard" {
-        assert!(Instant::now() < deadline, "the truck is not in the yard");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let is_inside = || broker.get("devices/truck")["fences"][0] == "yard";
+    assert!(
+        becomes_true(WAIT, is_inside),
+        "the truck is not in the yard"
+    );
     publish(&mut truck, "hel", "truck", 50, 60.15);
     assert_eq!(watcher.messages(Duration::from_secs(1)), []);
     delete(&broker, "fences/yard");
@@ -108,7 +109,7 @@ fn driving_rules_hold_in_any_place() {
         (90, r#""speed_kmh":50,"ignition":true"#),
         (80, r#""speed_kmh":20,"battery":12"#),
     ] {
-        let ts = now_s() - ago_s;
+        let ts = begun_s() - ago_s;
         let payload = format!(r#"{{"ts":{ts},"lat":60.1,"lon":24.95,{more}}}"#);
         let answer = truck.publish("gps/hel/truck/position", &payload, QoS::AtLeastOnce);
         assert!(!answer.is_error());

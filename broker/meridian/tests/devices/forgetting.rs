@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_mqtt::packet::{QoS, Version};
 use serde_json::{Value, json};
 
-use super::{client, delete, now_s, publish};
+use super::{begun_s, client, delete, publish};
 use crate::support::client::{Client, Login};
 use crate::support::{Broker, Cluster};
 
@@ -132,7 +132,7 @@ fn a_forgotten_device_is_in_no_queue_no_retained_message_and_no_dead_letter() {
     drop(reader);
     let mut gateway = client(cluster.nodes[0].mqtt, "gateway");
     let mut retain = |region: &str, device: &str, ago_s: u64| {
-        let ts = now_s() - ago_s;
+        let ts = begun_s() - ago_s;
         let payload = format!(r#"{{"ts":{ts},"lat":60.15,"lon":24.95}}"#);
         let topic = format!("gps/{region}/{device}/position");
         let answer = gateway.retain(&topic, &payload, QoS::AtLeastOnce);

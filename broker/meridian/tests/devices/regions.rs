@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use meridian_mqtt::packet::{Packet, QoS};
 use serde_json::{Value, json};
 
-use super::{SOON, YARD, client, crossings, now_s, publish, put_fence};
-use crate::support::client::{Client, Login, publication};
-use crate::support::{Broker, Cluster};
+use super::{YARD, client, crossings, now_s, publish, put_fence};
+use crate::support::client::{Client, Login, WAIT, publication};
+use crate::support::{Broker, Cluster, becomes_true};
 
 #[test]
 fn one_truck_is_one_device_in_all_regions_and_at_all_nodes() {
@@ -56,11 +56,8 @@ fn one_truck_is_one_device_in_all_regions_and_at_all_nodes() {
     let node = &cluster.nodes[1];
     let mut truck = client(node.mqtt, "truck");
     publish(&mut truck, "north", "truck", 850, 60.15);
-    let deadline = Instant::now() + 3 * SOON;
-    while node.get("devices")["data"][0]["region"] != "south" {
-        assert!(Instant::now() < deadline, "the truck stays in the north");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let is_south = || node.get("devices")["data"][0]["region"] == "south";
+    assert!(becomes_true(WAIT, is_south), "the truck stays in the north");
 }
 
 /// Fixes in the message of [`day`].
