@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use meridian_proto::NodeId;
 use meridian_raft::{GroupInit, MembersProgress, ProposeError};
 
-use crate::support::Cluster;
+use crate::support::{Cluster, WAIT_TIMEOUT};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_grows_from_one_shrinks_and_replaces_a_node() {
@@ -161,7 +161,7 @@ async fn a_leader_knows_that_it_is_leaving_before_its_successor_can_lead() {
         let (transferred, ()) = tokio::join!(group.transfer_leader(NodeId(next)), async {
             let started = Instant::now();
             while !successor.is_leader() {
-                assert!(started.elapsed() < Duration::from_secs(20));
+                assert!(started.elapsed() < WAIT_TIMEOUT);
                 tokio::task::yield_now().await;
             }
             assert!(group.is_transferring(term));

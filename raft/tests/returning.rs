@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use meridian_proto::NodeId;
 use meridian_raft::{DropError, GroupInit, GroupOptions, GroupStatus, lacking_groups};
 
-use crate::support::{Cluster, GROUP, Node, Record};
+use crate::support::{Cluster, GROUP, Node, Record, WAIT_TIMEOUT};
 
 /// Longer than a single voter needs to elect itself.
 const ELECTION_TIME: Duration = Duration::from_millis(700);
@@ -24,7 +24,7 @@ async fn without_its_founder(ahead: u64) -> Cluster {
     let removed_at = cluster.nodes[&2].group.status().last_index + ahead;
     let (founder, started) = (&cluster.nodes[&1], Instant::now());
     while let Err(error) = founder.group.drop_replica(removed_at).await {
-        assert!(started.elapsed() < Duration::from_secs(30), "{error}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
         open_replica(founder).await;
     }
@@ -60,7 +60,7 @@ async fn a_founder_that_has_dropped_its_replica_founds_nothing_and_can_return() 
     cluster.become_members(&[1, 2]).await;
     cluster.propose("third").await;
     assert_eq!(cluster.agreed().await, ["first", "second", "third"]);
-    let known = tokio::time::timeout(Duration::from_secs(20), leader.wait_for(Option::is_some));
+    let known = tokio::time::timeout(WAIT_TIMEOUT, leader.wait_for(Option::is_some));
     assert!(known.await.is_ok_and(|known| known.is_ok()));
     cluster.shutdown().await;
 }

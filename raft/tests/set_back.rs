@@ -8,7 +8,7 @@ use bytes::Bytes;
 use meridian_proto::NodeId;
 use meridian_raft::{Fork, GroupInit, GroupOptions, GroupStatus, recover_as_only_member};
 
-use crate::support::Cluster;
+use crate::support::{Cluster, WAIT_TIMEOUT};
 
 /// Stops all nodes, and sets the disks of nodes 1 and 2 back. Returns all acknowledged commands,
 /// which node 3 has.
@@ -57,7 +57,7 @@ async fn the_newest_disk_comes_too_late(options: GroupOptions, more: usize, purg
     let leader = cluster.leader().await;
     let started = Instant::now();
     while cluster.nodes[&leader].group.status().purged_index < purged {
-        assert!(started.elapsed() < Duration::from_secs(20), "not purged");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "not purged");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.open(3, GroupInit::Join).await;
@@ -66,7 +66,7 @@ async fn the_newest_disk_comes_too_late(options: GroupOptions, more: usize, purg
     let before = entries(&status(&cluster));
     let started = Instant::now();
     while status(&cluster).refused_leader.is_none() {
-        assert!(started.elapsed() < Duration::from_secs(20), "it follows");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "it follows");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.propose("while it refuses").await;
@@ -107,7 +107,7 @@ async fn the_newest_disk_refuses_a_snapshot_of_older_ones() {
 async fn until(what: &str, is_so: impl Fn() -> bool) {
     let started = Instant::now();
     while !is_so() {
-        assert!(started.elapsed() < Duration::from_secs(30), "{what}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

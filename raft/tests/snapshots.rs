@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use meridian_proto::NodeId;
 use meridian_raft::{GroupInit, GroupOptions};
 
-use crate::support::{Cluster, MIN_FREE};
+use crate::support::{Cluster, MIN_FREE, WAIT_TIMEOUT};
 
 fn short_log() -> GroupOptions {
     GroupOptions {
@@ -26,7 +26,7 @@ async fn purge_beyond(cluster: &Cluster, index: u64) {
         if cluster.nodes[&leader].group.status().purged_index > index {
             return;
         }
-        assert!(started.elapsed() < Duration::from_secs(30), "never purged");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "never purged");
         for _ in 0..20 {
             cluster.propose(&format!("filler {number}")).await;
             number += 1;
@@ -37,7 +37,7 @@ async fn purge_beyond(cluster: &Cluster, index: u64) {
 async fn wait_for_purge(cluster: &Cluster, node: u64) {
     let started = Instant::now();
     while cluster.nodes[&node].group.status().purged_index == 0 {
-        assert!(started.elapsed() < Duration::from_secs(30), "never purged");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "never purged");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -91,7 +91,7 @@ async fn a_scrub_keeps_no_log_for_an_absent_member() {
         cluster.propose(&format!("erased {number}")).await;
     }
     let scrub = cluster.nodes[&leader].group.purge_applied();
-    let scrubbed = tokio::time::timeout(Duration::from_secs(60), scrub).await;
+    let scrubbed = tokio::time::timeout(WAIT_TIMEOUT, scrub).await;
     scrubbed.expect("in time").expect("purged");
     cluster.shutdown().await;
 }
@@ -142,7 +142,7 @@ async fn a_snapshot_that_outlasts_several_flushes_is_followed_by_the_log() {
     let member = |id| [(NodeId(id), format!("127.0.0.1:{id}"))].into();
     let begun = Instant::now();
     while installed() == 0 {
-        assert!(begun.elapsed() < Duration::from_secs(30), "no snapshot");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "no snapshot");
         let _not_caught_up = group.set_members(&member(1), &member(2)).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

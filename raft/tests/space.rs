@@ -6,9 +6,7 @@ use std::time::{Duration, Instant};
 use meridian_proto::NodeId;
 use meridian_raft::{OpenError, ProposeError, SpaceLevel, Storage, StorageOptions, Volume};
 
-use crate::support::{Cluster, MIN_FREE, store_options};
-
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::support::{Cluster, MIN_FREE, WAIT_TIMEOUT, store_options};
 
 async fn level(cluster: &Cluster, node: u64, level: SpaceLevel) {
     let mut watch = cluster.nodes[&node].storage.space().watch();

@@ -14,10 +14,14 @@ use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::support::WAIT_TIMEOUT;
+
 const SOON: Duration = Duration::from_secs(5);
+/// A request that gets no answer.
+const UNANSWERED: Bytes = Bytes::from_static(&[255]);
 
 /// Answers with the sender's id and the request, after as many milliseconds as the first byte of
-/// the request says. Records one-way messages.
+/// the request says, except for [`UNANSWERED`]. Records one-way messages.
 #[derive(Default)]
 struct Answers {
     taken: Mutex<Vec<(NodeId, Bytes)>>,
@@ -26,6 +30,9 @@ struct Answers {
 impl Handler for Answers {
     fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move {
+            if body == UNANSWERED {
+                return std::future::pending().await;
+            }
             let wait = body.first().copied().unwrap_or_default();
             tokio::time::sleep(Duration::from_millis(u64::from(wait))).await;
             [&from.0.to_be_bytes()[..], &body].concat().into()
@@ -64,20 +71,18 @@ async fn requests_are_answered_side_by_side_and_one_way_messages_keep_their_orde
     let (one, _) = bind(options(1, "a")).await;
     let (two, taken) = bind(options(2, "a")).await;
     one.set_peer(NodeId(2), &addr(&two));
-    // The requests wait for the first connection. The slow one does not delay the other.
-    let started = Instant::now();
-    let slow = one.request(NodeId(2), Bytes::from_static(&[250]), SOON);
-    let fast = one.request(NodeId(2), Bytes::from_static(&[0, 7]), SOON);
-    let (slow, fast) = tokio::join!(slow, async {
-        let answer = fast.await;
-        (answer, started.elapsed())
-    });
-    assert_eq!(
-        fast.0.expect("answered"),
-        [&1_u64.to_be_bytes()[..], &[0, 7]].concat()
-    );
-    assert!(fast.1 < Duration::from_millis(250));
-    assert!(slow.is_ok());
+    // The requests wait for the first connection. The first one does not delay the others.
+    let unanswered = one.request(NodeId(2), UNANSWERED, 2 * WAIT_TIMEOUT);
+    let slow = one.request(NodeId(2), Bytes::from_static(&[250]), WAIT_TIMEOUT);
+    let fast = one.request(NodeId(2), Bytes::from_static(&[0, 7]), WAIT_TIMEOUT);
+    let (slow, fast) = tokio::select! {
+        biased;
+        result = unanswered => panic!("{result:?}"),
+        answers = futures::future::join(slow, fast) => answers,
+    };
+    let sender = 1_u64.to_be_bytes();
+    assert_eq!(slow.expect("answered"), [&sender[..], &[250]].concat());
+    assert_eq!(fast.expect("answered"), [&sender[..], &[0, 7]].concat());
     for number in 0..1000_u32 {
         assert!(one.notify(NodeId(2), Bytes::from(number.to_be_bytes().to_vec())));
     }
@@ -87,7 +92,7 @@ async fn requests_are_answered_side_by_side_and_one_way_messages_keep_their_orde
         .expect("answered");
     let started = Instant::now();
     while taken.taken.lock().len() < 1000 {
-        assert!(started.elapsed() < SOON);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     for (number, (from, body)) in taken.taken.lock().iter().enumerate() {
@@ -103,18 +108,14 @@ async fn requests_are_answered_side_by_side_and_one_way_messages_keep_their_orde
     let status = &one.peers()[0];
     assert!(status.node == NodeId(2) && status.connected && status.heard.is_some());
     // A late answer is an unknown outcome. An unknown or stopped peer certainly did nothing.
-    let late = one.request(
-        NodeId(2),
-        Bytes::from_static(&[200]),
-        Duration::from_millis(20),
-    );
+    let late = one.request(NodeId(2), UNANSWERED, Duration::from_millis(20));
     assert!(matches!(late.await, Err(RequestError::Unknown { .. })));
     let nobody = one.request(NodeId(9), Bytes::new(), SOON).await;
     assert!(matches!(nobody, Err(RequestError::Unsent { .. })));
     two.shutdown().await;
     let started = Instant::now();
     while one.peers()[0].connected {
-        assert!(started.elapsed() < SOON);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let gone = one.request(NodeId(2), Bytes::new(), SOON).await;
@@ -142,7 +143,7 @@ async fn a_peer_that_falls_silent_is_found_dead_and_holds_no_request() {
     socket.write_all(&welcome).await.expect("sent");
     let started = Instant::now();
     while !one.peers()[0].connected {
-        assert!(started.elapsed() < SOON);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let started = Instant::now();
@@ -208,7 +209,7 @@ async fn a_node_of_another_cluster_the_node_itself_and_a_twin_are_refused_by_nam
         .await
         .is_err()
     {
-        assert!(started.elapsed() < SOON);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // Node 1 answers at the address where node 2 is expected.
@@ -248,7 +249,7 @@ async fn a_node_without_data_refuses_members_until_it_is_one_and_remembers_the_f
     new.become_member();
     let started = Instant::now();
     while ask(&member, 1).await.is_err() {
-        assert!(started.elapsed() < SOON);
+        assert!(started.elapsed() < WAIT_TIMEOUT);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(new.expected_by(), Some(expected));

@@ -29,6 +29,8 @@ use self::files::copied;
 pub mod files;
 
 pub const GROUP: &str = "shard-0";
+/// Only a test that hangs may reach this limit, also on a busy machine.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A command that each replica applies differently.
 pub const DIVERGE: &str = "diverge";
 static APPLIED_HERE: AtomicU64 = AtomicU64::new(0);
@@ -322,7 +324,7 @@ impl Cluster {
         let (voters, learners) = (named(voters), named(learners));
         let started = Instant::now();
         let mut last = String::new();
-        while started.elapsed() < Duration::from_secs(20) {
+        while started.elapsed() < WAIT_TIMEOUT {
             for node in self.nodes.values().filter(|node| node.group.is_leader()) {
                 match node.group.set_members(&voters, &learners).await {
                     Ok(MembersProgress::Done) => return,
@@ -337,7 +339,7 @@ impl Cluster {
     /// The leader that a majority follows.
     pub async fn leader(&self) -> u64 {
         let started = Instant::now();
-        while started.elapsed() < Duration::from_secs(15) {
+        while started.elapsed() < WAIT_TIMEOUT {
             for node in self.nodes.values() {
                 if node.group.is_leader()
                     && node.group.linearize(Duration::from_secs(1)).await.is_ok()
@@ -364,7 +366,7 @@ impl Cluster {
     pub async fn propose_with(&self, command: &str, attachment: Option<&[u8]>) {
         let attachment = attachment.map(|bytes| Arc::new(Attachment::new(bytes.to_vec().into())));
         let started = Instant::now();
-        while started.elapsed() < Duration::from_secs(15) {
+        while started.elapsed() < WAIT_TIMEOUT {
             let leader = self.leader().await;
             match self.nodes[&leader]
                 .group
@@ -387,7 +389,7 @@ impl Cluster {
             let started = Instant::now();
             while node.group.status().applied_index < index {
                 assert!(
-                    started.elapsed() < Duration::from_secs(20),
+                    started.elapsed() < WAIT_TIMEOUT,
                     "node {} stays behind {index}: {:?}",
                     node.id,
                     node.group.status()
@@ -419,10 +421,7 @@ impl Cluster {
             if let Some(taken) = taken.collect() {
                 return taken;
             }
-            assert!(
-                started.elapsed() < Duration::from_secs(20),
-                "no fingerprint"
-            );
+            assert!(started.elapsed() < WAIT_TIMEOUT, "no fingerprint");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
