@@ -113,6 +113,9 @@ pub(crate) fn database_options() -> Options {
     options.set_max_total_wal_size(512 << 20);
     options.set_max_background_jobs(2);
     options.set_max_open_files(open_tables_max());
+    // With a limit of open files, a start opens at most 16 tables of a column family. RocksDB would
+    // start 15 threads for each family anyway, even for an empty one.
+    options.set_max_file_opening_threads(1);
     options.set_keep_log_file_num(4);
     options.set_bytes_per_sync(TABLE_WRITE_BYTES);
     options.set_wal_bytes_per_sync(0);
