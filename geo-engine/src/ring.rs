@@ -267,22 +267,4 @@ mod tests {
         let edges: Vec<Edge> = ring(&comb).expect("a ring").edges().collect();
         assert_eq!((edges.len(), first_crossing(&edges)), (9_999, Ok(None)));
     }
-
-    #[test]
-    fn edges_that_all_overlap_are_refused_in_bounded_time() {
-        let slant = |step: i32, up: bool| {
-            let (lon, lat) = (step * 1_000, step * 500);
-            if up {
-                (lon + 100_000_100, lat + 90_000_000)
-            } else {
-                (lon, lat)
-            }
-        };
-        let mut zigzag: Vec<(i32, i32)> = (0..4_998)
-            .flat_map(|step| [slant(step, false), slant(step, true)])
-            .collect();
-        zigzag.extend([(6_000_000, 2_900_000), slant(0, false)]);
-        let edges: Vec<Edge> = ring(&zigzag).expect("a ring").edges().collect();
-        assert_eq!(first_crossing(&edges), Err(TooEntangled));
-    }
 }

@@ -133,3 +133,15 @@ fn collections_are_all_or_nothing() {
     );
     assert!(error(&[good("a"), "{}".into()]).starts_with("/features/1/type: expected"));
 }
+
+/// No unit test, because those are not optimised, and this one compares ten million pairs of edges.
+#[test]
+fn edges_that_all_overlap_are_refused_in_bounded_time() {
+    let low = |step: i32| (step * 1_000, step * 500);
+    let high = |step: i32| (step * 1_000 + 100_000_100, step * 500 + 90_000_000);
+    let zigzag = (0..4_998).flat_map(|step| [low(step), high(step)]);
+    let corners = zigzag.chain([(6_000_000, 2_900_000), low(0)]);
+    let ring = Vec::from_iter(corners.map(|(lon, lat)| format!("[{lon}e-7,{lat}e-7]")));
+    let found = error(&polygon(&format!("[[{}]]", ring.join(","))), "");
+    assert!(found.contains("too many long parallel edges"), "{found}");
+}
