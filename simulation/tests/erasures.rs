@@ -113,6 +113,27 @@ fn a_repeated_batch_takes_back_the_erased_alerts_of_its_first_attempt() {
 }
 
 #[test]
+fn the_next_writer_takes_back_the_erased_alerts_of_one_that_crashed() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = Cluster::new(&sim, Layout::with_region(REGION), Plan::Ordinary);
+    let (environment, node) = start_with_rule(&cluster);
+    let [erased, kept] = ["erased-van", "kept-van"];
+    for device in [erased, kept] {
+        raise(&environment, device.to_owned(), "door");
+    }
+    sim.run_until(sim.now() + 5 * SECOND, || false);
+    // The erasure has searched the records before the crashed writer stored the alert.
+    let erasure = erase_events(Arc::clone(&node), erased.to_owned());
+    call(&sim, node.id.0, erasure);
+    assert!(!records_with(&node, erased).is_empty());
+    call(&sim, node.id.0, alert_feed::take_over(Arc::clone(&node)));
+    assert_eq!(records_with(&node, erased), BTreeSet::new());
+    assert!(!records_with(&node, kept).is_empty());
+    cluster.end();
+}
+
+#[test]
 fn an_alert_on_its_way_to_the_next_record_is_erased_too() {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);

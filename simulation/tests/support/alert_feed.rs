@@ -36,9 +36,18 @@ impl CursorStore for AlertFeed {
 }
 
 impl AlertFeed {
+    /// Opens the sink, and writes batches until the first failure or the end of the leadership.
+    async fn write_while_leading(&self, sink: &mut NotificationSink) -> Result<(), Box<dyn Error>> {
+        sink.open(&[REGION.to_owned()]).await?;
+        while shard(&self.node).leading.leads() {
+            self.write_batch(sink).await?;
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     async fn write_batch(&self, sink: &mut NotificationSink) -> Result<(), Box<dyn Error>> {
-        let cursors = sink.open(&[REGION.to_owned()]).await?;
-        let batch = alerts(&self.node, cursors[REGION]);
+        let batch = alerts(&self.node, logged_cursor(&self.node).unwrap_or(0));
         if let Some(last) = batch.last() {
             let cursors = Cursors::from([(REGION.to_owned(), last.offset + 1)]);
             sink.write(&batch, &cursors).await?;
@@ -97,13 +106,30 @@ pub async fn repeat(node: Arc<Node>, batch: Vec<EventRecord>) {
     sink.write(&batch, &cursors).await.unwrap();
 }
 
+/// The cursors of a sink whose writer has crashed before it confirmed its first batch.
+struct NoCursors;
+
+impl CursorStore for NoCursors {
+    fn read(&self, _: &[String]) -> Result<Cursors, SinkError> {
+        Ok(Cursors::new())
+    }
+
+    fn confirmed(&self, _: &Cursors) {}
+}
+
+/// Opens the sink, as the next leader does after that crash.
+pub async fn take_over(node: Arc<Node>) {
+    let mut sink = NotificationSink::new(node, Arc::new(NoCursors));
+    sink.open(&[REGION.to_owned()]).await.unwrap();
+}
+
 /// Runs the sink whenever `node` leads the shard of the region.
 pub async fn run(node: Arc<Node>) {
     let (feed, mut sink) = feed_and_sink(node);
     loop {
         runtime::sleep(POLL_INTERVAL).await;
         if shard(&feed.node).leading.leads()
-            && let Err(error) = feed.write_batch(&mut sink).await
+            && let Err(error) = feed.write_while_leading(&mut sink).await
         {
             tracing::info!(target: "meridian", %error, "The sink repeats a batch");
         }

@@ -3,7 +3,7 @@
 //! `event log ─► **sink** ─► pending alerts`. Its cursors move only after that.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meridian_auth::Scope;
@@ -12,6 +12,7 @@ use meridian_base::runtime;
 use meridian_node::node::Node;
 use meridian_proto::v1::Alert;
 use meridian_queries::covered::FenceAudience;
+use meridian_queries::history::alerts::place_in_id;
 use meridian_raft::long_work;
 use meridian_sinks::{
     Confirmed, Content, CursorStore, Cursors, DestinationScope, Event, Record, Sink, SinkError,
@@ -32,6 +33,9 @@ const STORE_INTERVAL: Duration = Duration::from_secs(1);
 const BATCH_ALERTS_MAX: usize = 500;
 /// How long a batch waits for room among the pending alerts.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the opening of the sink waits for the meta group, which may just elect its leader.
+const META_TIMEOUT: Duration = Duration::from_secs(5);
+const META_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A rule gets no alerts from the time before it, except by this margin for the clocks of nodes.
 const CLOCKS_DIFFER_MS_MAX: i64 = 2000;
 
@@ -148,6 +152,37 @@ impl NotificationSink {
         done.map_err(|error| SinkError::Retry(error.to_string()))
     }
 
+    /// Does the same for the previous writer of the shards in `cursors`, which may have crashed
+    /// right after a write. This sink does not get the erased alerts of that batch again.
+    async fn take_back_unconfirmed(&self, cursors: &Cursors) -> Result<(), SinkError> {
+        if cursors.is_empty() || saved::list::<AlertRule>(&self.node, Scope::cluster()).is_empty() {
+            return Ok(());
+        }
+        let meta = &self.node.cluster.meta;
+        let catch_up = || async { meta.catch_up().await.then_some(()).ok_or(()) };
+        let deadline = runtime::now() + META_TIMEOUT;
+        (runtime::retry_until(deadline, META_RETRY_DELAY, catch_up).await).map_err(|()| {
+            let reason = "no leader of the group meta answers: start the nodes that are down";
+            SinkError::Retry(reason.to_owned())
+        })?;
+        let unreadable = OnceLock::new();
+        let is_erased = |alert: &AlertSummary| {
+            let Some((shard, offset)) = place_in_id(&alert.event_id) else {
+                return false;
+            };
+            // A correction has the id of an earlier event.
+            let may_be_unconfirmed = |next: &u64| offset.0 >= *next || alert.is_late;
+            cursors.get(shard).is_some_and(may_be_unconfirmed)
+                && alert_log::is_erased(&self.node, shard, offset.0).unwrap_or_else(|error| {
+                    unreadable.get_or_init(|| error);
+                    false
+                })
+        };
+        let done = erase_alerts(&self.node, &is_erased).await;
+        done.map_err(|error| SinkError::Retry(error.to_string()))?;
+        unreadable.into_inner().map_or(Ok(()), Err)
+    }
+
     async fn store(&mut self, alerts: &[PendingAlert]) -> Result<(), SinkError> {
         let table = self.node.table::<PendingBatch>(Scope::cluster());
         let begun = runtime::now();
@@ -188,7 +223,9 @@ impl Sink for NotificationSink {
     const DESTINATION_SCOPE: DestinationScope = DestinationScope::Shared;
 
     async fn open(&mut self, shards: &[String]) -> Result<Cursors, SinkError> {
-        alert_log::open(&self.node, &*self.cursors, &Cursors::new(), shards)
+        let cursors = alert_log::open(&self.node, &*self.cursors, &Cursors::new(), shards)?;
+        self.take_back_unconfirmed(&cursors).await?;
+        Ok(cursors)
     }
 
     async fn write_records(
