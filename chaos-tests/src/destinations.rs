@@ -30,9 +30,9 @@ pub(crate) const EXACT: &str = "exact";
 pub(crate) const AUDIT: &str = "audit";
 /// The file of the sink [`AUDIT`], in the node's folder.
 pub(crate) const AUDIT_FILE: &str = "events.ndjson";
-/// `geo.offline_grace` of the nodes, seconds. The last events are the offline alerts of the
-/// devices, sent this long after the publishers have disconnected.
-pub(crate) const OFFLINE_S: u64 = 5;
+/// The event log must end soon after the last fix, because the destinations are read afterwards.
+/// Otherwise the clock would raise alerts for the silent devices a minute later.
+const GEO_SECTION: &str = "[geo]\noffline_grace = \"5s\"\nmax_silence = \"off\"\n";
 
 /// A destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Destinations {
              [sinks.{LAKE}]\ntype = \"kafka\"\nbootstrap_servers = \"{kafka}\"\ntopic_prefix = \"{LAKE}.\"\ntimeout = \"5s\"\n{all}\n\
              [sinks.{EXACT}]\ntype = \"kafka\"\nbootstrap_servers = \"{kafka}\"\ntopic_prefix = \"{EXACT}.\"\ntimeout = \"5s\"\n{all}\n\
              transactional = true\n[sinks.{AUDIT}]\ntype = \"file\"\npath = \"{AUDIT_FILE}\"\n{all}\n\
-             [geo]\noffline_grace = \"{OFFLINE_S}s\"\n"
+             {GEO_SECTION}"
         )
     }
 

@@ -30,6 +30,7 @@ const PER_ROUND: u64 = 1000;
 const WILLS_PER_ROUND: u64 = 104;
 /// Time limit for a round.
 const ROUND_MAX: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for the last wills: their delay, and the time until a node counts as lost.
 const WILLS_MAX: Duration = Duration::from_secs(25);
 
@@ -39,6 +40,8 @@ struct Stage {
     seed: u64,
     /// Violations by kind: how often each occurred, and a description of the first.
     faults: Mutex<BTreeMap<&'static str, (u64, String)>>,
+    /// The connections that each node has accepted, by its address.
+    accepted: BTreeMap<SocketAddr, AtomicU64>,
     /// Connections that were cut by clients, and those that ended otherwise.
     cut: AtomicU64,
     lost: AtomicU64,
@@ -49,6 +52,16 @@ impl Stage {
     fn fault(&self, what: &'static str, which: impl FnOnce() -> String) {
         let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
         faults.entry(what).or_insert_with(|| (0, which())).0 += 1;
+    }
+
+    /// Waits until the node at `address` has accepted several new connections. A node that has
+    /// just started has no clients yet, so its kill would test nothing.
+    async fn wait_for_clients(&self, address: SocketAddr) {
+        let accepted = || self.accepted[&address].load(Ordering::Relaxed);
+        let wanted = accepted() + WORKERS as u64;
+        while accepted() < wanted {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Reports the closed connections and all violations.
@@ -107,6 +120,7 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         addresses: cluster.mqtt(),
         seed: options.seed,
         faults: Mutex::default(),
+        accepted: BTreeMap::from_iter(cluster.mqtt().into_iter().map(|at| (at, 0.into()))),
         cut: AtomicU64::new(0),
         lost: AtomicU64::new(0),
         is_over: AtomicBool::new(false),
@@ -127,6 +141,7 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         let victim = blocking(|| cluster.leader(SHARD, 0)).ok_or("the shard has no leader")?;
         let before = stage.lost.load(Ordering::Relaxed);
         let kill = async {
+            stage.wait_for_clients(stage.addresses[victim]).await;
             tokio::time::sleep(Duration::from_millis(200 + random.below(1000))).await;
             cluster.kill(&[victim])
         };

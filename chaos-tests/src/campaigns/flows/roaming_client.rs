@@ -89,6 +89,7 @@ impl RoamingClient {
                     if self.had_session && self.persists() && !ack.session_present {
                         self.stage.fault(FORGOTTEN, || self.hello.id.clone());
                     }
+                    self.stage.accepted[&address].fetch_add(1, Ordering::Relaxed);
                     self.had_session = true;
                     self.client = Some(client);
                 }
