@@ -165,7 +165,12 @@ def test_a_lost_home_stops_no_group_and_keeps_only_its_quota_of_events(nodes: li
     backlogs.publish(nodes[0], backlogs.fixes("osl", range(16, 32)))
     assert sorted(other.read(16)) == list(range(16, 32))
 
-    backlogs.publish(nodes[0], backlogs.notes("osl", range(count)))
+    # The first note goes to the lost home alone. A larger batch could fill the reader's queue with
+    # references to events that are deleted later.
+    witness = backlogs.Client(nodes[0], "osl-witness", "gps/osl/first/note")
+    backlogs.publish(nodes[0], [("gps/osl/first/note", "0")])
+    assert witness.read(1) == [0]
+    backlogs.publish(nodes[0], backlogs.notes("osl", range(1, count)))
     until(lambda: any(one["shard"] == "osl" and one["events_first"] > 0.8 * count
                       for one in get(nodes[0], "shards")["data"]))
     nodes[1].start()
