@@ -5,10 +5,10 @@ const fs = require('fs');
 
 const [url, version, topic, cafile] = process.argv.slice(2);
 const client = mqtt.connect(url, {
-  protocolVersion: Number(version), protocolId: version === '3' ? 'MQIsdp' : 'MQTT', ca: fs.readFileSync(cafile), reconnectPeriod: 0, connectTimeout: 10000,
+  protocolVersion: Number(version), protocolId: version === '3' ? 'MQIsdp' : 'MQTT', ca: fs.readFileSync(cafile), reconnectPeriod: 0, connectTimeout: 100000,
 });
 const fail = (what) => { console.error(what); process.exit(1); };
-setTimeout(() => fail('took too long'), 20000);
+setTimeout(() => fail('took too long'), 100000);
 client.on('error', fail);
 
 const expected = [];

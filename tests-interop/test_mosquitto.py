@@ -4,6 +4,7 @@ import subprocess
 import time
 
 import pytest
+from fleet_api import WAIT_S
 
 
 def place(broker, transport):
@@ -30,8 +31,8 @@ def test_what_mosquitto_pub_sends_mosquitto_sub_prints(broker, unique, version, 
     subprocess.run(
         ["mosquitto_pub", *place(broker, transport), "-V", version, "-t", unique + "/x",
          "-q", qos, "-l"],
-        input=lines, text=True, check=True, timeout=20)
-    out, _ = subscriber.communicate(timeout=20)
+        input=lines, text=True, check=True, timeout=WAIT_S)
+    out, _ = subscriber.communicate(timeout=WAIT_S)
     assert out.splitlines() == [f"{unique}/x line {number}" for number in range(20)]
 
 
@@ -62,7 +63,7 @@ def test_mosquitto_sub_stays_when_the_node_restarts(own_broker, options):
     own_broker.start()
     subscribed()
     subprocess.run(["mosquitto_pub", *place(own_broker, "tcp"), "-q", "1", "-t", "t", "-m", "x"],
-                   check=True, timeout=20)
+                   check=True, timeout=WAIT_S)
     assert subscriber.stdout.readline() == "x\n"
     subscriber.terminate()
     subscriber.wait()

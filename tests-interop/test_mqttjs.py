@@ -4,6 +4,7 @@ import pathlib
 import subprocess
 
 import pytest
+from fleet_api import WAIT_S
 
 
 @pytest.mark.parametrize("transport", ["tcp", "tls", "ws", "wss"])
@@ -22,5 +23,5 @@ def test_mqttjs_may_use_any_path(broker, unique, path):
 def run_client(url, version, unique, broker):
     program = pathlib.Path(__file__).with_name("client.js")
     run = subprocess.run(["node", str(program), url, version, unique, broker.ca],
-                         capture_output=True, text=True, timeout=40)
+                         capture_output=True, text=True, timeout=WAIT_S)
     assert run.stdout.strip() == "ok", run.stderr

@@ -7,6 +7,7 @@ import pytest
 from awscrt import mqtt
 from awsiot import mqtt_connection_builder
 from conftest import Broker, free_port, make_certificates, openssl
+from fleet_api import WAIT_S
 
 
 @pytest.fixture(scope="module")
@@ -70,11 +71,11 @@ def test_a_device_speaks_under_its_own_name_only(guarded):
         return subprocess.run(
             ["mosquitto_pub", *as_device(guarded, name), "-t", "dev/device-7/x", "-m", name,
              "-q", "1", "-d"],
-            capture_output=True, text=True, timeout=20)
+            capture_output=True, text=True, timeout=WAIT_S)
 
     assert "RC:135" in publish("device-8").stdout
     assert publish("device-7").returncode == 0
-    out, _ = reader.communicate(timeout=20)
+    out, _ = reader.communicate(timeout=WAIT_S)
     assert out == "dev/device-7/x device-7\n"
 
 
@@ -91,14 +92,14 @@ def test_without_a_certificate_the_handshake_fails(guarded):
     refused = subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{guarded.tls}", "-CAfile", guarded.ca,
          "-ign_eof"],
-        input="", capture_output=True, text=True, timeout=20)
+        input="", capture_output=True, text=True, timeout=WAIT_S)
     assert "certificate required" in refused.stdout + refused.stderr
 
 
 def test_tls_1_2_is_refused(guarded):
     refused = subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{guarded.tls}", "-tls1_2"],
-        input="", capture_output=True, text=True, timeout=20)
+        input="", capture_output=True, text=True, timeout=WAIT_S)
     assert refused.returncode != 0 and "protocol version" in refused.stdout + refused.stderr
 
 
@@ -123,10 +124,10 @@ def test_the_user_name_beside_a_certificate_proves_nothing_and_refuses_nobody(gu
     published = subprocess.run(
         ["mosquitto_pub", *as_device(guarded, "device-7"), "-u", name, "-P", "any",
          "-t", "dev/device-7/x", "-m", "x", "-q", "1", "-d"],
-        capture_output=True, text=True, timeout=20)
+        capture_output=True, text=True, timeout=WAIT_S)
     assert published.returncode == 0 and "RC:135" not in published.stdout
     foreign = subprocess.run(
         ["mosquitto_pub", *as_device(guarded, "device-7"), "-u", name, "-P", "any",
          "-t", f"dev/{name}/x", "-m", "x", "-q", "1", "-d"],
-        capture_output=True, text=True, timeout=20)
+        capture_output=True, text=True, timeout=WAIT_S)
     assert "RC:135" in foreign.stdout

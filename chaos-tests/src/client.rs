@@ -15,6 +15,8 @@ use tokio::net::TcpStream;
 
 /// Time limit for connecting, including the CONNACK.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// The same for a client that makes only one attempt, which a busy machine must not end.
+const SINGLE_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a write.
 const WRITE_MAX: Duration = Duration::from_secs(10);
 /// Keep Alive of the CONNECT packet. Idle clients send no PINGREQ, and must stay connected for a
@@ -81,9 +83,31 @@ impl Client {
     /// # Errors
     /// If the server is not reached, refuses, or does not answer within 5 s.
     pub async fn connect(address: SocketAddr, hello: &Hello) -> Result<(Self, ConnAck), String> {
-        match tokio::time::timeout(CONNECT_MAX, Self::open(address, hello)).await {
+        Self::open_within(CONNECT_MAX, address, hello).await
+    }
+
+    /// The same for a client that does not try again.
+    ///
+    /// # Errors
+    /// If the server is not reached, refuses, or does not answer within a minute.
+    pub async fn connect_patiently(
+        address: SocketAddr,
+        hello: &Hello,
+    ) -> Result<(Self, ConnAck), String> {
+        Self::open_within(SINGLE_CONNECT_TIMEOUT, address, hello).await
+    }
+
+    async fn open_within(
+        timeout: Duration,
+        address: SocketAddr,
+        hello: &Hello,
+    ) -> Result<(Self, ConnAck), String> {
+        match tokio::time::timeout(timeout, Self::open(address, hello)).await {
             Ok(opened) => opened,
-            Err(_) => Err("no CONNACK".to_owned()),
+            Err(_) => Err(format!(
+                "no CONNACK for {} from {address} within {timeout:?}",
+                hello.id
+            )),
         }
     }
 

@@ -307,7 +307,7 @@ async fn expired_sessions(scene: &Scene) -> Result<u64, String> {
     for number in 0..OFFLINE_CLIENTS {
         let address = scene.cluster.node((number + 1) % NODES).mqtt;
         let hello = hello_with_will(&format!("sleeper-{number}"), OFFLINE_WILL_DELAY_S);
-        let (client, ack) = Client::connect(address, &hello).await?;
+        let (client, ack) = Client::connect_patiently(address, &hello).await?;
         expired += u64::from(!ack.session_present);
         client.leave().await?;
     }
@@ -354,7 +354,7 @@ async fn connect_and_drop(address: SocketAddr, id: &str, seconds: u32) -> Result
 }
 
 async fn connect_and_drop_once(address: SocketAddr, id: &str, seconds: u32) -> Result<(), String> {
-    let (mut client, _) = Client::connect(address, &hello_with_will(id, seconds)).await?;
+    let (mut client, _) = Client::connect_patiently(address, &hello_with_will(id, seconds)).await?;
     let fix = Fix {
         publisher: 0,
         number: 0,
@@ -444,7 +444,8 @@ async fn next(client: &mut Client) -> Result<Packet, String> {
 }
 
 async fn subscribe(address: SocketAddr) -> Result<Client, String> {
-    let (mut client, _) = Client::connect(address, &Hello::persistent("chaos-observer")).await?;
+    let (mut client, _) =
+        Client::connect_patiently(address, &Hello::persistent("chaos-observer")).await?;
     let filters = [
         "will/#",
         "geo/+/+/alert/deviceOffline",

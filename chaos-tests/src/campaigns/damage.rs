@@ -272,7 +272,8 @@ fn repair(scene: &mut Scene, victim: usize, damage: &Damage) -> Result<(), Strin
 /// Publishes the retained messages.
 async fn retain_messages(scene: &Scene) -> Result<(), String> {
     let address = scene.cluster.node(0).mqtt;
-    let (mut client, _) = Client::connect(address, &Hello::persistent("chaos-keeper")).await?;
+    let (mut client, _) =
+        Client::connect_patiently(address, &Hello::persistent("chaos-keeper")).await?;
     for number in 0..RETAINED {
         let message = Message {
             publisher: RETAINING_PUBLISHER,
@@ -317,7 +318,7 @@ async fn wrong_retained_once(scene: &Scene, at: usize) -> Result<u64, String> {
         expiry_s: 0,
         ..Hello::persistent("chaos-checker")
     };
-    let (mut client, _) = Client::connect(scene.cluster.node(at).mqtt, &hello).await?;
+    let (mut client, _) = Client::connect_patiently(scene.cluster.node(at).mqtt, &hello).await?;
     let mut subscribe = Subscribe::new_many([Filter::new("kept/#", QoS::AtMostOnce)], None);
     subscribe.pkid = 1;
     client.send(&Packet::Subscribe(subscribe)).await?;

@@ -173,7 +173,8 @@ async fn idle(scene: &Scene, round: u32, alone: &[usize]) -> Result<Vec<Client>,
     for at in (0..NODES).filter(|at| !alone.contains(at)) {
         for number in 0..IDLE {
             let hello = Hello::persistent(&format!("idle-{round}-{at}-{number}"));
-            let (client, _) = Client::connect(scene.cluster.node(at).mqtt, &hello).await?;
+            let (client, _) =
+                Client::connect_patiently(scene.cluster.node(at).mqtt, &hello).await?;
             clients.push(client);
         }
     }

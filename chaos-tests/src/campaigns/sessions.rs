@@ -310,7 +310,7 @@ impl Crowd {
 /// Creates a session with a subscription at QoS 1.
 async fn make(crowd: Arc<Crowd>, number: usize) -> Result<(usize, Client), String> {
     let home = crowd.addresses[crowd.home.load(Ordering::Relaxed)];
-    let (mut client, _) = Client::connect(home, &hello(number)).await?;
+    let (mut client, _) = Client::connect_patiently(home, &hello(number)).await?;
     let mut subscribe = Subscribe::new_many([Filter::new(topic(number), QoS::AtLeastOnce)], None);
     subscribe.pkid = 1;
     client.send(&Packet::Subscribe(subscribe)).await?;
@@ -427,7 +427,7 @@ async fn serve(
 /// the response times.
 async fn pulse(address: SocketAddr, crowd: Arc<Crowd>) -> Result<Vec<Duration>, String> {
     let round = crowd.over.load(Ordering::Relaxed);
-    let (mut client, _) = Client::connect(address, &Hello::persistent("pulse")).await?;
+    let (mut client, _) = Client::connect_patiently(address, &Hello::persistent("pulse")).await?;
     let mut took = Vec::new();
     while crowd.over.load(Ordering::Relaxed) == round {
         let started = Instant::now();

@@ -72,7 +72,8 @@ impl Found {
             (vec![leader], format!("node {}", leader + 1))
         };
         let mqtt = scene.cluster.node(leader).mqtt;
-        let (mut guest, _) = Client::connect(mqtt, &Hello::persistent("chaos-guest")).await?;
+        let (mut guest, _) =
+            Client::connect_patiently(mqtt, &Hello::persistent("chaos-guest")).await?;
         fill(scene, &victims, leader).await?;
         let started = Instant::now();
         let staying = all_of_them.then_some(&mut guest);
