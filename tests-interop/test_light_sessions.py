@@ -161,15 +161,14 @@ def test_a_lost_home_stops_no_group_and_keeps_only_its_quota_of_events(nodes: li
     backlogs.wait_for(nodes[0], behind.name, lag_events=16)
     nodes[1].kill()
     until(lambda: get(nodes[0], "devices")["meta"].get("missing_shards"))
-    other = backlogs.Client(nodes[0], "osl-worker", group)
+    other = backlogs.Client(nodes[0], "osl-worker", group, "gps/osl/first/note")
     backlogs.publish(nodes[0], backlogs.fixes("osl", range(16, 32)))
     assert sorted(other.read(16)) == list(range(16, 32))
 
     # The first note goes to the lost home alone. A larger batch could fill the reader's queue with
     # references to events that are deleted later.
-    witness = backlogs.Client(nodes[0], "osl-witness", "gps/osl/first/note")
     backlogs.publish(nodes[0], [("gps/osl/first/note", "0")])
-    assert witness.read(1) == [0]
+    assert other.read(17)[16:] == [0]
     backlogs.publish(nodes[0], backlogs.notes("osl", range(1, count)))
     until(lambda: any(one["shard"] == "osl" and one["events_first"] > 0.8 * count
                       for one in get(nodes[0], "shards")["data"]))
