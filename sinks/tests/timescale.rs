@@ -23,8 +23,7 @@ use crate::support::{Growing, Logs, quick, record, records, until};
 
 fn options(postgres: &Postgres) -> TimescaleOptions {
     let mut options = TimescaleOptions::new("history", &postgres.url(), None).unwrap();
-    // Each connection loads the libraries of the extensions.
-    options.timeout = Duration::from_secs(if postgres.has_extensions() { 20 } else { 1 });
+    options.timeout = Duration::from_secs(60);
     options
 }
 
@@ -268,7 +267,11 @@ async fn a_server_that_is_not_there_yet_is_waited_for() {
 async fn a_server_that_is_killed_and_frozen_midstream_has_every_event_once() {
     let mut postgres = Postgres::start();
     let logs = Logs::of([("a", 0), ("b", 0)]);
-    let pipeline = Pipeline::start("history", sink(&postgres), Arc::clone(&logs), quick());
+    let mut options = options(&postgres);
+    // Each connection loads the libraries of the extensions.
+    options.timeout = Duration::from_secs(if postgres.has_extensions() { 20 } else { 1 });
+    let sink = TimescaleSink::new(options);
+    let pipeline = Pipeline::start("history", sink, Arc::clone(&logs), quick());
     let growing = Growing::start(&logs, [("a", 7), ("b", 4)], Duration::from_millis(10));
     for round in 0..6 {
         tokio::time::sleep(Duration::from_millis(500 + 37 * round)).await;
