@@ -97,14 +97,16 @@ async fn a_batch_and_its_cursor_wait_only_once_for_more_records() {
         ("queue.buffering.max.ms", options(&kafka, "linger")),
         ("linger.ms", transactional(&kafka, "linger-exact")),
     ] {
-        options.property(name, "1500").unwrap();
+        // Long, so that a busy machine does not look like a second wait.
+        options.property(name, "4000").unwrap();
+        options.timeout = Duration::from_secs(60);
         let mut sink = sink(options);
         opened(&mut sink).await;
         write(&mut sink, 0, 6).await.unwrap();
         let started = Instant::now();
         write(&mut sink, 6, 12).await.unwrap();
         let took = started.elapsed();
-        assert!(took < Duration::from_millis(2700), "{name}: {took:?}");
+        assert!(took < Duration::from_millis(7500), "{name}: {took:?}");
     }
 }
 
