@@ -201,6 +201,8 @@ def pods(tmp_path):
         if pod.process:
             pod.process.kill()
             pod.process.wait()
+            # pytest shows this only for a test that has failed.
+            print(f"The log of pod {pod.index}:", (pod.folder / "log").read_text(), sep="\n")
 
 
 def test_the_configuration_is_valid_and_safe(pods):

@@ -1,10 +1,13 @@
-//! A node that needs long to read its shards, in simulated time.
+//! The start of a node, which may need long to read its shards, in simulated time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
+use meridian_cluster::end_drain;
+use meridian_proto::NodeId;
 use meridian_shard::META_GROUP;
+use meridian_shard::log::ClusterNode;
 use meridian_simulation::cluster::Cluster;
 use meridian_simulation::layout::Layout;
 use meridian_simulation::sim::{Nanos, SECOND, Sim, SimRuntime};
@@ -81,4 +84,44 @@ fn a_node_reads_its_shards_at_the_same_time() {
     assert!(!wait(&sim, OPENING, || cluster.node(1).is_some()));
     assert!(wait(&sim, OPENING / 2, || cluster.node(1).is_some()));
     cluster.end();
+}
+
+/// Whether node 1 is drained after a start with `--undrain`. `meanwhile` are the marks that an
+/// operator sets after the node has caught up, and before the task of that flag has its turn.
+fn stays_drained(is_drained_before: bool, meanwhile: &[bool]) -> bool {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = environment_with(&sim, Layout::with_region("eu")).cluster;
+    let member = |id| Arc::clone(&cluster.node(id).unwrap().cluster);
+    let set_drained = |is_drained: bool| {
+        let other = member(2);
+        let changed = call(&sim, 2, async move {
+            let change = |entry: &mut ClusterNode| entry.draining = is_drained;
+            other.meta.change_member(NodeId(1), change).await
+        });
+        assert_eq!(changed, Ok(Some(())));
+        sim.run_until(sim.now() + 5 * SECOND, || false);
+    };
+    set_drained(is_drained_before);
+    cluster.crash(1);
+    cluster.start(1);
+    assert!(wait(&sim, WAIT_MAX, || cluster.node(1).is_some()));
+    let own = member(1);
+    call(&sim, 1, async move {
+        own.meta.catch_up_after_start(|| ()).await
+    });
+    meanwhile.iter().copied().for_each(set_drained);
+    let own = member(1);
+    call(&sim, 1, async move { end_drain(&own.readiness).await });
+    sim.run_until(sim.now() + SECOND, || false);
+    let is_drained = member(1).meta.is_draining();
+    cluster.end();
+    is_drained
+}
+
+#[test]
+fn a_start_ends_only_the_drain_that_came_before_it() {
+    assert!(!stays_drained(true, &[]));
+    assert!(stays_drained(false, &[true]), "it was drained later");
+    assert!(stays_drained(true, &[false, true]), "it was drained again");
 }

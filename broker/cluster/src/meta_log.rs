@@ -57,6 +57,8 @@ pub struct MetaLog {
     /// Held from the check of a table's limits until the new record is stored.
     addition_turn: tokio::sync::Mutex<()>,
     has_caught_up: AtomicBool,
+    /// Whether a drain from before this start still lasts; `None` until this node has caught up.
+    has_earlier_drain: Mutex<Option<bool>>,
 }
 
 impl MetaLog {
@@ -72,6 +74,7 @@ impl MetaLog {
             addition_turn: tokio::sync::Mutex::default(),
             // A simulation has no accounts, for which a node would wait.
             has_caught_up: AtomicBool::new(replicas.backend.storage().is_none()),
+            has_earlier_drain: Mutex::default(),
         }
     }
 
@@ -120,6 +123,23 @@ impl MetaLog {
             .is_some_and(|member| member.draining || member.leaving)
     }
 
+    /// Whether this node is drained since before its start, as far as it knows.
+    pub(crate) fn has_earlier_drain(&self) -> bool {
+        *self.has_earlier_drain.lock() == Some(true)
+    }
+
+    /// Notes it if the drain from before this start has ended.
+    pub(crate) fn check_earlier_drain(&self) {
+        if let Some(lasts) = &mut *self.has_earlier_drain.lock() {
+            *lasts = *lasts && self.is_draining();
+        }
+    }
+
+    /// Counts each drain of this node from now on as one that was requested after its start.
+    pub fn forget_earlier_drain(&self) {
+        *self.has_earlier_drain.lock() = Some(false);
+    }
+
     /// The nodes that stand by.
     #[must_use]
     pub fn standbys(&self) -> BTreeSet<NodeId> {
@@ -161,6 +181,9 @@ impl MetaLog {
         while !self.catch_up().await {
             runtime::sleep(RETRY_DELAY).await;
         }
+        // Before the node is ready: a script may drain it at once.
+        let is_draining = self.is_draining();
+        self.has_earlier_drain.lock().get_or_insert(is_draining);
         then();
         self.has_caught_up.store(true, Ordering::Release);
     }

@@ -43,6 +43,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     let drawn = ClusterId::draw();
     while !*stop.borrow() {
         changed.mark_unchanged();
+        node.meta.check_earlier_drain();
         let leads = leads_meta(groups, &mut caught_up).await;
         node.others.know_members();
         node.start_replica_tasks();
@@ -139,16 +140,19 @@ async fn report_own_entry(groups: &LocalGroups, member: &log::ClusterNode, leads
 }
 
 /// Ends a drain that began before this start, when the node has caught up: until then, it may
-/// not know the cluster's entry for it.
+/// not know the cluster's entry for it. A later drain stays, because it prepares the next stop.
 pub async fn end_drain(readiness: &Readiness) {
     while !readiness.lacking_groups().is_empty() {
         runtime::sleep(POLL_INTERVAL).await;
     }
     let meta = &readiness.groups.meta;
-    while meta.is_draining() && !readiness.regions.references.is_leaving() {
+    while meta.has_earlier_drain() && !readiness.regions.references.is_leaving() {
         let undrain = |member: &mut log::ClusterNode| member.draining = false;
         match meta.change_member(meta.id, undrain).await {
-            Ok(_) => tracing::info!("This node is no longer drained"),
+            Ok(_) => {
+                tracing::info!("This node is no longer drained");
+                return;
+            }
             Err(error) => {
                 tracing::debug!(%error, "Could not end the drain of this node yet");
             }

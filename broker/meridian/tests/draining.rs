@@ -13,9 +13,7 @@ fn is_second_drained(cluster: &Cluster) -> bool {
     nodes.any(|node| node["id"] == 2 && node["draining"] == true)
 }
 
-#[test]
-fn a_node_that_drains_itself_takes_part_again_after_its_next_start() {
-    let mut cluster = Cluster::start(3, "[sharding]\ndefault_shards = 3\n");
+fn drain_second(cluster: &Cluster) {
     let api = format!("http://127.0.0.1:{}", cluster.nodes[1].http);
     let drained = Command::new(MERIDIAN)
         .args(["cluster", "drain", "self", "--api", &api])
@@ -28,6 +26,12 @@ fn a_node_that_drains_itself_takes_part_again_after_its_next_start() {
         Some("node 2 is drained: it leads nothing, and can be stopped")
     );
     cluster.until("node 2 to be drained", is_second_drained);
+}
+
+#[test]
+fn a_node_that_drains_itself_takes_part_again_after_its_next_start() {
+    let mut cluster = Cluster::start(3, "[sharding]\ndefault_shards = 3\n");
+    drain_second(&cluster);
     cluster.nodes[1].terminate();
     cluster.nodes[1].wait_until_stopped();
     let mut program = Command::new("sh");
@@ -36,4 +40,5 @@ fn a_node_that_drains_itself_takes_part_again_after_its_next_start() {
     // A drained node is not ready.
     cluster.wait_for_all_replicas();
     cluster.until("node 2 to take part", |cluster| !is_second_drained(cluster));
+    drain_second(&cluster);
 }

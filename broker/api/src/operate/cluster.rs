@@ -96,6 +96,10 @@ pub(crate) async fn change_node(
         let noted = note_eviction(&node.cluster.meta, id, what == "evict").await;
         noted.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
     }
+    // A node that is stopped again while it catches up must stay drained despite `--undrain`.
+    if what == "drain" && id == node.id {
+        node.cluster.meta.forget_earlier_drain();
+    }
     let changed = node.cluster.meta.change_member(id, change).await;
     match changed.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
         Some(()) => Ok(StatusCode::ACCEPTED),
