@@ -20,9 +20,9 @@ def place(broker, transport):
 def test_what_mosquitto_pub_sends_mosquitto_sub_prints(broker, unique, version, transport, qos):
     subscriber = subprocess.Popen(
         ["mosquitto_sub", *place(broker, transport), "-V", version, "-t", unique + "/#",
-         "-q", qos, "-C", "20", "-W", "15", "-v"],
+         "-q", qos, "-C", "20", "-W", str(WAIT_S), "-v"],
         stdout=subprocess.PIPE, text=True)
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + WAIT_S
     while not any(unique + "/#" in client["subscriptions"]
                   for client in broker.get("/api/v1/clients")["data"]):
         assert time.monotonic() < deadline
@@ -39,7 +39,7 @@ def test_what_mosquitto_pub_sends_mosquitto_sub_prints(broker, unique, version, 
 def test_sys_topics_are_there(broker):
     out = subprocess.run(
         ["mosquitto_sub", *place(broker, "tcp"), "-t", "$SYS/broker/version", "-C", "1",
-         "-W", "15"],
+         "-W", str(WAIT_S)],
         capture_output=True, text=True, check=True)
     assert out.stdout.startswith("meridian version")
 

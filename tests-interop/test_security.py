@@ -59,9 +59,9 @@ def as_device(broker, name):
 def test_a_device_speaks_under_its_own_name_only(guarded):
     reader = subprocess.Popen(
         ["mosquitto_sub", *as_device(guarded, "device-7"), "-t", "dev/device-7/#", "-C", "1",
-         "-W", "15", "-v"],
+         "-W", str(WAIT_S), "-v"],
         stdout=subprocess.PIPE, text=True)
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + WAIT_S
     while not any("dev/device-7/#" in client["subscriptions"]
                   for client in guarded.get("/api/v1/clients")["data"]):
         assert time.monotonic() < deadline

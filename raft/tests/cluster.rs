@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use meridian_proto::NodeId;
 
-use crate::support::Cluster;
+use crate::support::{Cluster, WAIT_TIMEOUT};
 
 fn strings(commands: &[Bytes]) -> Vec<String> {
     commands
@@ -179,10 +179,7 @@ async fn a_leader_cut_off_acknowledges_nothing_and_comes_back_as_a_follower() {
         if newer {
             break;
         }
-        assert!(
-            started.elapsed() < Duration::from_secs(10),
-            "no other node took over"
-        );
+        assert!(started.elapsed() < WAIT_TIMEOUT, "no other node took over");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.propose("after").await;
@@ -195,14 +192,14 @@ async fn a_leader_cut_off_acknowledges_nothing_and_comes_back_as_a_follower() {
     let started = Instant::now();
     while connected() {
         assert!(
-            started.elapsed() < Duration::from_secs(10),
+            started.elapsed() < WAIT_TIMEOUT,
             "nothing was heard for seconds"
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.heal();
     for proposal in waiting {
-        let outcome = tokio::time::timeout(Duration::from_secs(15), proposal).await;
+        let outcome = tokio::time::timeout(WAIT_TIMEOUT, proposal).await;
         let outcome = outcome
             .expect("told once the leader is known")
             .expect("no panic");
@@ -253,7 +250,7 @@ async fn acknowledged_commands_are_applied_once_on_all_nodes_whichever_node_is_k
         let victim = draw(3) + 1;
         cluster.kill(victim).await;
         for proposal in running {
-            let outcome = tokio::time::timeout(Duration::from_secs(15), proposal).await;
+            let outcome = tokio::time::timeout(WAIT_TIMEOUT, proposal).await;
             let outcome =
                 outcome.unwrap_or_else(|_| panic!("seed {seed}, round {round}: a proposal hangs"));
             acknowledged.extend(outcome.expect("no panic"));

@@ -15,7 +15,7 @@ use meridian_raft::{
 };
 
 use crate::support::files::copied;
-use crate::support::store_options;
+use crate::support::{WAIT_TIMEOUT, store_options};
 
 /// Chains all commands into one number, which shows lost, repeated and swapped commands.
 #[derive(Default)]
@@ -96,10 +96,7 @@ async fn open_with(storage: &Storage, options: &GroupOptions) -> Group<Chain> {
     )
     .await
     .expect("opens");
-    group
-        .wait_until_leader(Duration::from_secs(5))
-        .await
-        .expect("leads");
+    group.wait_until_leader(WAIT_TIMEOUT).await.expect("leads");
     group
 }
 
@@ -326,7 +323,7 @@ fn a_store_that_differs_from_the_others_is_not_opened_again() {
                 return;
             }
             // The writer may still hold the store.
-            Err(OpenError::InUse { .. }) if started.elapsed() < Duration::from_secs(10) => {
+            Err(OpenError::InUse { .. }) if started.elapsed() < WAIT_TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(10));
             }
             Err(other) => panic!("{other}"),
@@ -341,7 +338,7 @@ fn reopened(open: impl Fn() -> Result<Storage, OpenError>) -> Storage {
     loop {
         match open() {
             Ok(storage) => return storage,
-            Err(OpenError::InUse { .. }) if started.elapsed() < Duration::from_secs(10) => {
+            Err(OpenError::InUse { .. }) if started.elapsed() < WAIT_TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(10));
             }
             Err(other) => panic!("{other}"),

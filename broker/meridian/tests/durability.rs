@@ -3,7 +3,8 @@
 use rumqttc::QoS;
 use rumqttc::mqttbytes::v4::Packet;
 
-use crate::support::Broker;
+use crate::support::client::WAIT;
+use crate::support::{Broker, becomes_true};
 use crate::wire::{Receiver, Wire};
 
 /// The step in the flow of one QoS 2 message at which the broker dies.
@@ -218,15 +219,10 @@ fn fill(broker: &Broker, count: u16) {
 
 /// Waits until an event log that has grown beyond `kept` is truncated. Returns whether it was.
 fn is_cut(broker: &Broker, kept: u64) -> bool {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(5);
-    while std::time::Instant::now() < deadline {
+    becomes_true(WAIT, || {
         let (first, next) = events(broker);
-        if next - first <= kept + kept / 8 {
-            return true;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
-    false
+        next - first <= kept + kept / 8
+    })
 }
 
 #[test]

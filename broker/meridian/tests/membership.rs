@@ -8,7 +8,7 @@ use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 use serde_json::Value;
 
-use crate::support::client::{Client, Login};
+use crate::support::client::{Client, Login, WAIT};
 use crate::support::{Broker, Cluster};
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";
@@ -148,7 +148,7 @@ fn a_leaving_node_redirects_its_clients_and_the_last_node_cannot_leave() {
     let mut client = Client::tcp(leaving.mqtt, Version::V5);
     client.login(Login::new("client"));
     assert_eq!(cluster.nodes[0].post("nodes/3/leave"), 202);
-    let reason = client.wait_for_disconnect(Duration::from_secs(10));
+    let reason = client.wait_for_disconnect(WAIT);
     // The other nodes advertise no address that a DISCONNECT could name.
     assert_eq!(reason, Some(None));
     cluster.until("node 3 to be out", |cluster| {

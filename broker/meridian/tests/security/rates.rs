@@ -7,7 +7,7 @@ use meridian_mqtt::reason::ReasonCode;
 
 use super::access::Files;
 use crate::support::Broker;
-use crate::support::client::{Client, Login, Received};
+use crate::support::client::{Client, Login, Received, WAIT};
 
 fn connected(broker: &Broker, id: &str, keep_alive_s: u16) -> Client {
     let mut client = Client::tcp(broker.mqtt, Version::V5);
@@ -80,7 +80,7 @@ fn s47_a_client_that_is_held_back_is_not_taken_for_silent() {
     assert!(!held.publish("t", "after", QoS::AtLeastOnce).is_error());
     // From now on the client itself is silent.
     assert_eq!(
-        held.wait_for_disconnect(Duration::from_secs(5)),
+        held.wait_for_disconnect(WAIT),
         Some(Some(ReasonCode::KeepAliveTimeout))
     );
 }

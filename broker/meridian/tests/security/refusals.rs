@@ -13,7 +13,7 @@ use crate::support::{Authority, Broker, free_port};
 
 /// The lines of the log about refused clients, as soon as one contains `wanted`.
 fn refusals(broker: &Broker, wanted: &str) -> Vec<String> {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + WAIT;
     loop {
         let log = broker.log();
         let lines = log.lines().filter(|line| line.contains("Client refused"));
