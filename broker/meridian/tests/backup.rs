@@ -129,11 +129,9 @@ fn away(node: &Broker, id: &str) -> Client {
     client
 }
 
-/// The numbers in the queue of an offline client.
+/// The numbers in the queue of an offline client, which has at least 100.
 fn queued(node: &Broker, id: &str) -> Vec<u32> {
-    let mut client = away(node, id);
-    let mut messages = client.messages_until(1);
-    messages.extend(client.messages(Duration::from_secs(3)));
+    let messages = away(node, id).messages_at_least(100, Duration::from_secs(3));
     let number = |(_, payload): &(String, String)| payload.parse().unwrap();
     messages.iter().map(number).collect()
 }

@@ -95,7 +95,7 @@ fn with_little_disk_space_only_messages_that_must_be_stored_are_refused() {
     let publication = crate::support::client::publication("t/1", "kept", QoS::AtLeastOnce, 1);
     old.send_packet(&publication).unwrap();
     assert_eq!(old.receive(WAIT), Received::Closed);
-    let got = subscriber.messages(Duration::from_secs(1));
+    let got = subscriber.messages_at_least(1, Duration::from_secs(1));
     assert_eq!(got, [("t/1".to_owned(), "not kept".to_owned())]);
     let (status, body) = readyz(&broker);
     assert!(status == 200 && body.contains("disk full"), "{body}");
@@ -184,7 +184,7 @@ fn a_nearly_full_disk_keeps_stored_messages() {
         ..Login::new("subscriber")
     });
     assert!(connack.session_present);
-    let got = subscriber.messages(Duration::from_secs(2));
+    let got = subscriber.messages_at_least(1, Duration::from_secs(2));
     assert_eq!(got, [("t/1".to_owned(), "kept".to_owned())]);
 }
 

@@ -88,7 +88,10 @@ fn each_feed_gives_the_position_of_its_device() {
         ("352093080000001/data".to_owned(), teltonika.to_string()),
         ("ais/data".to_owned(), ships.to_string()),
     ];
-    assert_eq!(watcher.messages(Duration::from_millis(300)), expected);
+    assert_eq!(
+        watcher.messages_at_least(2, Duration::from_millis(300)),
+        expected
+    );
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn phones_with_equal_names_are_devices_of_their_users_and_can_be_forgotten() {
     assert_eq!(deleted.unwrap().status(), 200);
     let mut late = connected(&broker, "late");
     late.subscribe(&["owntracks/#"], QoS::AtLeastOnce);
-    let retained = late.messages(Duration::from_millis(300));
+    let retained = late.messages_at_least(1, Duration::from_millis(300));
     let topics: Vec<&str> = retained.iter().map(|(topic, _)| &**topic).collect();
     assert_eq!(topics, ["owntracks/bob/phone"]);
 }

@@ -117,9 +117,12 @@ fn fix(ago_s: u64, lat: f64) -> Value {
     json!({ "ts": ago(ago_s), "lat": lat, "lon": 24.95 })
 }
 
-/// The last levels of the alerts' topics.
+/// The last levels of the alerts' topics. At least one alert is expected.
 fn alerts(watcher: &mut Client) -> Vec<String> {
-    let messages = watcher.messages(Duration::from_secs(1)).into_iter();
+    let has_alert = |got: &[(String, _)]| got.iter().any(|(topic, _)| topic.contains("/alert/"));
+    let messages = watcher
+        .messages_beyond(Duration::from_secs(1), has_alert)
+        .into_iter();
     let alert = |(topic, _): (String, String)| Some(topic.split_once("/alert/")?.1.to_owned());
     messages.filter_map(alert).collect()
 }

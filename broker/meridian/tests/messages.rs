@@ -1,7 +1,7 @@
 //! Messages of real trackers that bring no new position, and the time between them, over MQTT.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meridian_mqtt::packet::{Disconnect, Packet, QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
@@ -9,8 +9,6 @@ use serde_json::{Value, json};
 
 use crate::support::Broker;
 use crate::support::client::{Client, Login, publication};
-
-const SOON: Duration = Duration::from_secs(20);
 
 fn now_s() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -37,12 +35,7 @@ fn watch(broker: &Broker, filter: &str) -> Client {
 
 /// The events that arrive until `count` are there, and a second longer.
 fn events(watcher: &mut Client, count: usize) -> Vec<Value> {
-    let deadline = Instant::now() + SOON;
-    let mut events = Vec::new();
-    while events.len() < count && Instant::now() < deadline {
-        events.extend(watcher.messages(Duration::from_millis(200)));
-    }
-    events.extend(watcher.messages(Duration::from_secs(1)));
+    let events = watcher.messages_at_least(count, Duration::from_secs(1));
     let parse = |(_, payload): (String, String)| serde_json::from_str(&payload).expect("JSON");
     events.into_iter().map(parse).collect()
 }

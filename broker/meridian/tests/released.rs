@@ -104,7 +104,8 @@ fn opens_whole(stored: &str, conversions: &[&str]) {
         let mut subscriber = Client::tcp(node.mqtt, Version::V311);
         subscriber.login(Login::new("subscriber"));
         subscriber.subscribe(&["state/#"], QoS::AtLeastOnce);
-        let retained = subscriber.messages(SILENCE).into_iter();
+        let count = expected["retained"].as_object().unwrap().len();
+        let retained = subscriber.messages_at_least(count, SILENCE).into_iter();
         let retained = retained.map(|(topic, payload)| (topic, json!(payload)));
         assert_eq!(Value::Object(retained.collect()), expected["retained"]);
     }

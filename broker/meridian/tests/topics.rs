@@ -298,7 +298,9 @@ fn the_sys_topics_are_those_of_mosquitto_and_have_current_counts() {
     let broker = Broker::start("");
     let mut observer = connected(broker.mqtt, Version::V5, "observer");
     observer.subscribe(&["$SYS/broker/#"], QoS::AtMostOnce);
-    let first_values = observer.messages(Duration::from_secs(1)).into_iter();
+    let first_values = observer
+        .messages_at_least(1, Duration::from_secs(1))
+        .into_iter();
     let first_values: BTreeMap<String, String> = first_values.collect();
     let numbers = [
         "clients/active",

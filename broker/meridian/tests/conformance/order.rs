@@ -6,7 +6,7 @@ use meridian_mqtt::packet::{Packet, QoS, Version};
 
 use crate::conformance::player::{LIMITS, broker, unique};
 use crate::support::Cluster;
-use crate::support::client::{Client, Login, Received, publication};
+use crate::support::client::{Client, Login, Received, WAIT, publication};
 
 /// Rounds of each case: packets overtake each other only in some of them. With `MERIDIAN_LONG`,
 /// there are twice as many.
@@ -25,13 +25,20 @@ fn publish_and_subscribe(port: u16, version: Version, qos: QoS, retain: bool) ->
     }
     let subscribe = client.subscription(&[&topic], QoS::AtMostOnce);
     client.send_packets(&[publish, subscribe]).unwrap();
-    let mut flags = Vec::new();
-    while let Received::Packet(packet) = client.receive(SILENCE) {
-        if let Packet::Publish(publish) = *packet {
-            flags.push(publish.retain);
+    let (mut flags, mut is_subscribed) = (Vec::new(), false);
+    loop {
+        let expects_more = !is_subscribed || retain && flags.is_empty();
+        let wait = if expects_more { WAIT } else { SILENCE };
+        let Received::Packet(packet) = client.receive(wait) else {
+            assert!(is_subscribed, "no SUBACK came");
+            return flags;
+        };
+        match *packet {
+            Packet::Publish(publish) => flags.push(publish.retain),
+            Packet::SubAck(_) => is_subscribed = true,
+            _ => {}
         }
     }
-    flags
 }
 
 fn a_later_subscription_does_not_get_a_message_as_new(ports: &[u16]) {

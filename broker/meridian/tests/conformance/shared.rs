@@ -13,10 +13,11 @@ use crate::support::{Broker, Cluster};
 
 /// The member that has received a message, and its packet identifier.
 fn receiving_member(stage: &mut Stage<'_>, members: &[char], first_byte: u8) -> (char, [u8; 2]) {
-    let got: Vec<(char, Vec<u8>)> = members
-        .iter()
-        .filter_map(|member| Some((*member, stage.next_soon(*member)?)))
-        .collect();
+    let deadline = Instant::now() + WAIT;
+    let mut got: Vec<(char, Vec<u8>)> = Vec::new();
+    while got.is_empty() && Instant::now() < deadline {
+        got.extend((members.iter()).filter_map(|id| Some((*id, stage.next_soon(*id)?))));
+    }
     let [(member, packet)] = &got[..] else {
         panic!("one member gets it: {got:02x?}")
     };
@@ -191,7 +192,16 @@ fn after_a_member_is_lost(ports: &[u16], version: Version, qos: u8) -> Vec<Strin
     stage.plays("wait 500");
     stage.plays("a drops");
     let mut got = Vec::new();
-    while let Some(packet) = stage.next_within('b', Duration::from_secs(3)) {
+    // The message of QoS 2 that was on its way goes to no other member.
+    let expected = if qos == 1 { 6 } else { 5 };
+    let wait = |count| {
+        if count < expected {
+            WAIT
+        } else {
+            Duration::from_secs(3)
+        }
+    };
+    while let Some(packet) = stage.next_within('b', wait(got.len())) {
         let (qos, id, payload) = read_publish(&packet, version);
         got.push(payload);
         if qos == 1 {
@@ -539,15 +549,16 @@ fn shares(ports: &[u16], devices: usize, rounds: usize) -> Vec<Vec<String>> {
             ));
         }
     }
-    let mut got = Vec::new();
-    for member in ['a', 'b', 'c'] {
-        let mut share = Vec::new();
-        while let Some(packet) = stage.next_soon(member) {
-            let (_, id, payload) = read_publish(&packet, Version::V5);
-            stage.send(member, &format!("40 02 {id}"));
-            share.push(payload);
+    let mut got = vec![Vec::new(); 3];
+    let deadline = Instant::now() + WAIT;
+    while got.iter().flatten().count() < devices * rounds && Instant::now() < deadline {
+        for (member, share) in ['a', 'b', 'c'].into_iter().zip(&mut got) {
+            while let Some(packet) = stage.next_soon(member) {
+                let (_, id, payload) = read_publish(&packet, Version::V5);
+                stage.send(member, &format!("40 02 {id}"));
+                share.push(payload);
+            }
         }
-        got.push(share);
     }
     got
 }

@@ -149,7 +149,7 @@ fn a_forgotten_device_is_in_no_queue_no_retained_message_and_no_dead_letter() {
         }
         delete(&cluster.nodes[1], "devices/truck");
     }
-    let messages = persistent("reader").messages(Duration::from_secs(2));
+    let messages = persistent("reader").messages_at_least(2, Duration::from_secs(2));
     let (of_truck, others): (Vec<_>, Vec<_>) = messages
         .into_iter()
         .partition(|(topic, _)| topic.contains("/truck/"));
@@ -161,7 +161,7 @@ fn a_forgotten_device_is_in_no_queue_no_retained_message_and_no_dead_letter() {
     assert_eq!(topics, BTreeSet::from(own_and_reported));
     let mut late = client(cluster.nodes[0].mqtt, "late");
     late.subscribe(&everything, QoS::AtLeastOnce);
-    let retained = late.messages(Duration::from_secs(1));
+    let retained = late.messages_at_least(2, Duration::from_secs(1));
     let topics: BTreeSet<&str> = retained.iter().map(|(topic, _)| topic.as_str()).collect();
     assert_eq!(topics, BTreeSet::from(own_and_reported));
     // Only the dead letters have this device.

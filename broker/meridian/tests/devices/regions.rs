@@ -28,7 +28,7 @@ fn one_truck_is_one_device_in_all_regions_and_at_all_nodes() {
         let mut truck = client(cluster.nodes[at % 3].mqtt, "truck");
         publish(&mut truck, region, "truck", 900 - 100 * at as u64, lat);
     }
-    let messages = watcher.messages(Duration::from_secs(2));
+    let messages = watcher.messages_beyond(Duration::from_secs(2), |got| crossings(got).len() >= 2);
     assert_eq!(
         crossings(&messages),
         ["Enter north", "Exit south"],
@@ -47,7 +47,7 @@ fn one_truck_is_one_device_in_all_regions_and_at_all_nodes() {
     }
     let mut late = client(cluster.nodes[1].mqtt, "late");
     late.subscribe(&["geo/+/truck/position"], QoS::AtLeastOnce);
-    let retained = late.messages(Duration::from_secs(1));
+    let retained = late.messages_at_least(1, Duration::from_secs(1));
     let topics: Vec<&str> = retained.iter().map(|(topic, _)| topic.as_str()).collect();
     assert_eq!(topics, ["geo/south/truck/position"]);
     let track = cluster.nodes[0].get("devices/truck/track");
@@ -119,7 +119,13 @@ fn the_fixes_of_a_day_count_once_though_their_leader_is_lost_and_they_come_again
     });
     // The device sends it again, because it has not received the answer.
     deliver();
-    events.extend(watcher.messages(Duration::from_secs(2)));
+    let last_crossing_ms = 1000 * (start_s + 4000 * (FIXES / 1000 - 1));
+    let is_last_crossing = |(topic, payload): &(String, String)| {
+        let event: Value = serde_json::from_str(payload).expect("JSON");
+        topic.contains("/alert/") && event["ts"] == last_crossing_ms
+    };
+    let has_all = |got: &[(String, String)]| got.last().is_some_and(is_last_crossing);
+    events.extend(watcher.messages_beyond(Duration::from_secs(2), has_all));
     // A message may arrive twice when a node is lost, but then it is the same event.
     let events: BTreeMap<String, Value> = events
         .iter()
@@ -185,7 +191,8 @@ fn a_wrong_first_fix_costs_two_fixes_also_across_a_region_border_and_a_leader_ch
         cluster.lead(&[(region, (leader + 1) % 3)]);
     }
     publish(&mut truck, "south", "truck", 600, 60.15);
-    let messages = watcher.messages(Duration::from_secs(2));
+    let messages =
+        watcher.messages_beyond(Duration::from_secs(2), |got| !crossings(got).is_empty());
     assert_eq!(crossings(&messages), ["Enter south"], "{messages:?}");
 }
 

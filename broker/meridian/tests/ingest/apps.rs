@@ -108,7 +108,7 @@ fn an_sos_with_the_last_known_position_raises_one_alarm() {
     for body in [&report, &sos, &sos] {
         assert_eq!(ingest.send("POST", "/", &FORM, body.as_bytes()).status, 200);
     }
-    let alarms = watcher.messages(Duration::from_secs(1));
+    let alarms = watcher.messages_at_least(1, Duration::from_secs(1));
     let [(_, alarm)] = &alarms[..] else {
         panic!("one alarm was to come: {alarms:?}")
     };

@@ -182,7 +182,10 @@ fn a_forbidden_publication_is_not_delivered_and_a_5_0_client_gets_the_reason() {
         v3.publish("open/a3/x", "", QoS::AtLeastOnce),
         ReasonCode::Success
     );
-    assert_eq!(topics(reader.messages(SILENCE)), ["open/a5/x", "open/a3/x"]);
+    assert_eq!(
+        topics(reader.messages_at_least(2, SILENCE)),
+        ["open/a5/x", "open/a3/x"]
+    );
 }
 
 #[test]

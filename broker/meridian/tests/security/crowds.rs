@@ -428,7 +428,7 @@ fn s16_a_flood_of_overlapping_filters_is_cut_off_and_matching_goes_on() {
         );
     }
     assert_eq!(
-        flood.messages(Duration::from_secs(1)).len(),
+        flood.messages_at_least(100, Duration::from_secs(1)).len(),
         100,
         "one copy of each"
     );

@@ -58,7 +58,7 @@ fn s19_a_session_belongs_to_its_user_on_every_node_and_after_a_node_dies() {
             Login::with("w", "bert", "pb"),
         );
         writer.publish("cmd/1", "", QoS::AtLeastOnce);
-        assert_eq!(topics(victim.messages(SILENCE)), ["cmd/1"]);
+        assert_eq!(topics(victim.messages_at_least(1, SILENCE)), ["cmd/1"]);
     }
     cluster.nodes[0].kill();
     all_are_refused(&cluster, &[1, 2]);
@@ -132,13 +132,13 @@ fn s20_s21_rights_taken_away_are_gone_wherever_the_client_and_the_publisher_are(
     };
     write("before");
     for reader in &mut live {
-        assert_eq!(reader.messages(SILENCE).len(), 12);
+        assert_eq!(reader.messages_at_least(12, SILENCE).len(), 12);
     }
     files.write("acl.toml", &format!("{writing}{open}"));
     std::thread::sleep(REVOKED);
     write("after");
     for reader in &mut live {
-        let mut got = topics(reader.messages(SILENCE));
+        let mut got = topics(reader.messages_at_least(6, SILENCE));
         got.sort();
         let expected = [0, 0, 1, 1, 2, 2].map(|at| format!("open/after/{at}"));
         assert_eq!(got, expected);

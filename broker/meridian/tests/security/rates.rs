@@ -36,7 +36,9 @@ fn s47_a_publisher_above_its_rate_is_slowed_and_nothing_of_it_is_lost() {
         neighbour.publish("calm", "", QoS::AtLeastOnce),
         ReasonCode::Success
     );
-    let got = reader.messages(Duration::from_secs(3));
+    let mut got = reader.messages_until(251);
+    let took = started.elapsed();
+    got.extend(reader.messages(Duration::from_secs(1)));
     let calm = got.iter().position(|(topic, _)| topic == "calm").unwrap();
     assert!(calm < 200, "it came as number {calm}");
     let flood: Vec<&str> = got
@@ -46,11 +48,7 @@ fn s47_a_publisher_above_its_rate_is_slowed_and_nothing_of_it_is_lost() {
         .collect();
     let all: Vec<String> = (0..250).map(|number| number.to_string()).collect();
     assert_eq!(flood, all);
-    assert!(
-        started.elapsed() >= Duration::from_millis(2900 + 3000 - 100),
-        "{:?}",
-        started.elapsed()
-    );
+    assert!(took >= Duration::from_millis(2800), "{took:?}");
 }
 
 #[test]
@@ -132,7 +130,7 @@ fn s47_a_user_is_held_to_its_rate_over_all_its_clients_and_loses_nothing() {
         let reason = another.publish("flood/a3", &number.to_string(), QoS::AtLeastOnce);
         assert_eq!(reason, ReasonCode::Success);
     }
-    let mut got = reader.messages(Duration::from_secs(3));
+    let mut got = reader.messages_at_least(162, Duration::from_secs(1));
     assert!(
         started.elapsed() >= Duration::from_millis(6000 - 100),
         "{:?}",

@@ -13,12 +13,12 @@ use crate::support::{Broker, Cluster};
 /// No message arrives later than this.
 const SILENCE: Duration = Duration::from_millis(700);
 
-/// The topics with retained messages, as a new subscriber receives them.
-fn retained(broker: &Broker, filter: &str) -> BTreeSet<String> {
+/// The topics with retained messages, as a new subscriber receives them. `count` are expected.
+fn retained(broker: &Broker, count: usize) -> BTreeSet<String> {
     let mut reader = connected(broker, Version::V5, Login::with("reader", "bert", "pb"));
-    let granted = reader.subscribe(&[filter], QoS::AtLeastOnce);
+    let granted = reader.subscribe(&["#"], QoS::AtLeastOnce);
     assert_eq!(granted, [ReasonCode::GrantedQoS1]);
-    let messages = reader.messages(SILENCE);
+    let messages = reader.messages_at_least(count, SILENCE);
     messages.into_iter().map(|(topic, _)| topic).collect()
 }
 
@@ -76,14 +76,14 @@ fn s17_the_retained_messages_of_a_user_are_limited_and_cleared_ones_make_room() 
     let all = [
         "flood/0", "flood/1", "flood/2", "flood/3", "flood/4", "others/0",
     ];
-    assert_eq!(retained(&broker, "#"), set(&all));
+    assert_eq!(retained(&broker, all.len()), set(&all));
     // 3.1.1 has no reason codes: the message is acknowledged, and dropped.
     let mut v3 = connected(&broker, Version::V311, Login::with("v3", "anna", "pa"));
     assert_eq!(
         v3.retain("flood/8", "x", QoS::AtLeastOnce),
         ReasonCode::Success
     );
-    assert_eq!(retained(&broker, "#"), set(&all));
+    assert_eq!(retained(&broker, all.len()), set(&all));
     // A will finds no room either, but current subscribers get it.
     let mut reader = connected(&broker, Version::V5, Login::with("listens", "bert", "pb"));
     reader.subscribe(&["wills/#"], QoS::AtLeastOnce);
@@ -93,9 +93,9 @@ fn s17_the_retained_messages_of_a_user_are_limited_and_cleared_ones_make_room() 
         ..Login::with("mortal", "anna", "pa")
     };
     drop(connected(&broker, Version::V5, will));
-    let messages = reader.messages(Duration::from_secs(3));
+    let messages = reader.messages_at_least(1, SILENCE);
     assert_eq!(messages, [("wills/1".to_owned(), "will".to_owned())]);
-    assert_eq!(retained(&broker, "#"), set(&all));
+    assert_eq!(retained(&broker, all.len()), set(&all));
     assert!(
         broker
             .metrics()
@@ -176,7 +176,7 @@ fn s17_a_subscriber_gets_all_that_is_retained_however_little_it_takes_at_once() 
         // The message is retained when its turn comes, and is also delivered as an event.
         let again = format!("new for {id}");
         publisher.retain("kept/99", &again, QoS::AtLeastOnce);
-        let messages = reader.messages(SILENCE);
+        let messages = reader.messages_at_least(500, SILENCE);
         let topics: BTreeSet<&str> = messages.iter().map(|(topic, _)| topic.as_str()).collect();
         assert_eq!(topics.len(), 500, "{id}");
         let news = messages.iter().filter(|(_, payload)| *payload == again);
@@ -236,26 +236,26 @@ fn s21_retained_messages_are_cleared_with_the_right_to_publish_them_if_so_config
         for topic in ["kept/a", "lost/1", "lost/2", "lost/deep/3"] {
             assert!(!anna.retain(topic, "x", QoS::AtLeastOnce).is_error());
         }
-        assert_eq!(bert.messages(SILENCE).len(), 3);
+        assert_eq!(bert.messages_at_least(3, SILENCE).len(), 3);
         assert!(!bert.retain("kept/bert", "x", QoS::AtLeastOnce).is_error());
         let all = set(&["kept/a", "kept/bert", "lost/1", "lost/2", "lost/deep/3"]);
-        assert_eq!(retained(&broker, "#"), all);
+        assert_eq!(retained(&broker, all.len()), all);
         // An access file without any rule may be a mistake: it clears no messages.
         files.write("acl.toml", "");
         std::thread::sleep(REVOKED);
         files.write("acl.toml", ALL);
         std::thread::sleep(REVOKED);
-        assert_eq!(retained(&broker, "#"), all);
+        assert_eq!(retained(&broker, all.len()), all);
         files.write("acl.toml", LESS);
         if !purges {
             std::thread::sleep(REVOKED);
-            assert_eq!(retained(&broker, "#"), all);
+            assert_eq!(retained(&broker, all.len()), all);
             continue;
         }
         let left = set(&["kept/a", "kept/bert"]);
         let deadline = Instant::now() + WAIT;
-        while retained(&broker, "#") != left {
-            assert!(Instant::now() < deadline, "{:?}", retained(&broker, "#"));
+        while retained(&broker, 2) != left {
+            assert!(Instant::now() < deadline, "{:?}", retained(&broker, 2));
         }
         assert!(
             broker
@@ -274,7 +274,7 @@ fn s21_retained_messages_are_cleared_with_the_right_to_publish_them_if_so_config
         broker.kill_and_restart();
         std::thread::sleep(Duration::from_secs(3));
         assert_eq!(
-            retained(&broker, "#"),
+            retained(&broker, 3),
             set(&["kept/a", "kept/bert", "lost/1"])
         );
     }
@@ -299,12 +299,12 @@ fn s21_retained_messages_of_a_cluster_are_cleared_wherever_their_shard_is_led() 
         assert!(!reason.is_error(), "{reason:?}");
     }
     assert!(!anna.retain("kept/a", "x", QoS::AtLeastOnce).is_error());
-    assert_eq!(retained(&cluster.nodes[0], "#").len(), 21);
+    assert_eq!(retained(&cluster.nodes[0], 21).len(), 21);
     files.write("acl.toml", LESS);
     let deadline = Instant::now() + WAIT;
     for node in &cluster.nodes {
-        while retained(node, "#") != set(&["kept/a"]) {
-            assert!(Instant::now() < deadline, "{:?}", retained(node, "#"));
+        while retained(node, 1) != set(&["kept/a"]) {
+            assert!(Instant::now() < deadline, "{:?}", retained(node, 1));
         }
     }
 }

@@ -193,14 +193,13 @@ fn rules_of_an_answer_hold_for_its_client_beside_those_of_the_file() {
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_eq!(own.publish("own/own/y", "", QoS::AtLeastOnce), yes);
-    let before = topics(reader.messages(SILENCE));
+    let has_last = |got: &[(String, _)]| got.iter().any(|(topic, _)| topic == "own/own/y");
+    let before = topics(reader.messages_beyond(SILENCE, has_last));
     assert!(before.contains(&"own/own/y".to_owned()), "{before:?}");
     // When a will is due, it is checked with the rules of its connection (S20).
     drop(own);
-    assert_eq!(
-        topics(reader.messages(Duration::from_secs(3))),
-        ["own/own/will"]
-    );
+    let wills = topics(reader.messages_at_least(1, SILENCE));
+    assert_eq!(wills, ["own/own/will"]);
     assert_eq!(login(&broker, Version::V5, with_will).0, yes);
     files.write(
         "acl.toml",
@@ -257,7 +256,7 @@ fn a_will_that_the_file_forbids_meanwhile_is_not_published_whatever_the_answer_a
     }
     drop((kept, lost));
     assert_eq!(
-        topics(reader.messages(Duration::from_secs(6))),
+        topics(reader.messages_at_least(1, Duration::from_secs(6))),
         ["wills/kept"]
     );
 }

@@ -47,7 +47,7 @@ fn s18_a_reader_that_does_not_read_is_listed_with_what_waits_and_what_it_lost() 
         publisher.send("flood/x", &payload).unwrap();
     }
     publisher.publish("calm/x", "still here", QoS::AtLeastOnce);
-    let messages = brisk.messages(Duration::from_millis(300));
+    let messages = brisk.messages_at_least(1, Duration::from_millis(300));
     assert_eq!(messages.len(), 1, "its neighbour is served");
     let row = slow_row(&broker, "stuck", |row| row["dropped"].as_u64() > Some(0));
     assert!(row["waiting_bytes"].as_u64().unwrap() > 1 << 20, "{row}");
@@ -117,7 +117,10 @@ fn s18_a_reader_that_does_not_acknowledge_is_behind_until_it_does() {
         (row["waiting_messages"].as_u64(), row["dropped"].as_u64()),
         (Some(4), Some(0))
     );
-    assert_eq!(lazy.messages(Duration::from_millis(500)).len(), 5);
+    assert_eq!(
+        lazy.messages_at_least(5, Duration::from_millis(500)).len(),
+        5
+    );
     let deadline = Instant::now() + Duration::from_secs(20);
     while broker.get("clients?slow=true")["data"] != serde_json::json!([]) {
         assert!(Instant::now() < deadline);

@@ -312,13 +312,31 @@ impl Client {
         );
     }
 
-    /// All messages until none arrives for `silence`; each is acknowledged.
+    /// All messages until none arrives for `silence`; each is acknowledged. Not for messages that
+    /// must arrive: on a busy machine, they can take longer.
     pub fn messages(&mut self, silence: Duration) -> Vec<(String, String)> {
-        let mut messages = Vec::new();
-        while let Received::Packet(packet) = self.receive(silence) {
-            messages.extend(self.take(*packet).map(texts));
+        self.messages_at_least(0, silence)
+    }
+
+    /// The same, but the first `count` messages may take long.
+    pub fn messages_at_least(&mut self, count: usize, silence: Duration) -> Vec<(String, String)> {
+        self.messages_beyond(silence, |messages| messages.len() >= count)
+    }
+
+    /// The same, but the messages may take long until `has_expected` holds for them.
+    pub fn messages_beyond(
+        &mut self,
+        silence: Duration,
+        has_expected: impl Fn(&[(String, String)]) -> bool,
+    ) -> Vec<(String, String)> {
+        let (mut messages, mut is_complete) = (Vec::new(), false);
+        loop {
+            is_complete = is_complete || has_expected(&messages);
+            match self.receive(if is_complete { silence } else { WAIT }) {
+                Received::Packet(packet) => messages.extend(self.take(*packet).map(texts)),
+                Received::Nothing | Received::Closed => return messages,
+            }
         }
-        messages
     }
 
     /// The next `count` messages, which must arrive; each is acknowledged.

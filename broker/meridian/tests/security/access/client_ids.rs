@@ -36,7 +36,7 @@ fn s19_a_stranger_with_a_victims_id_is_refused_and_the_victim_stays() {
     all_are_refused(&broker);
     let mut writer = connected(&broker, Version::V5, Login::with("w", "bert", "pb"));
     writer.publish("cmd/1", "", QoS::AtLeastOnce);
-    assert_eq!(topics(victim.messages(SILENCE)), ["cmd/1"]);
+    assert_eq!(topics(victim.messages_at_least(1, SILENCE)), ["cmd/1"]);
     // Also while the victim is offline, and after the broker was killed.
     drop(victim);
     all_are_refused(&broker);

@@ -46,7 +46,7 @@ fn s20_a_will_is_judged_at_connect_and_again_when_it_is_due() {
     let allowed = connected(&broker, Version::V5, with_will("w0", ("wills/w0", 0)));
     drop(allowed);
     assert_eq!(
-        topics(reader.messages(Duration::from_secs(2))),
+        topics(reader.messages_at_least(1, Duration::from_secs(2))),
         ["wills/w0"]
     );
     // The other wills are due after the right is gone: one client is still connected, one will has
@@ -102,7 +102,7 @@ fn s21_rights_taken_away_end_live_subscriptions_and_what_waits() {
     slow.subscribe(&filters, QoS::AtLeastOnce);
     let mut writer = connected(&broker, Version::V5, Login::with("writer", "bert", "pb"));
     publish_open_and_secret(&mut writer);
-    assert_eq!(live.messages(SILENCE).len(), 6);
+    assert_eq!(live.messages_at_least(6, SILENCE).len(), 6);
 
     files.write("acl.toml", &format!("{writing}{open}"));
     std::thread::sleep(REVOKED);
@@ -113,15 +113,18 @@ fn s21_rights_taken_away_end_live_subscriptions_and_what_waits() {
     assert_eq!(subscriptions(&broker, "away"), both_of_them);
     writer.publish("secret/later", "", QoS::AtLeastOnce);
     writer.publish("open/later", "", QoS::AtLeastOnce);
-    assert_eq!(topics(live.messages(SILENCE)), ["open/later"]);
+    assert_eq!(topics(live.messages_at_least(1, SILENCE)), ["open/later"]);
     let left = ["open/0", "open/1", "open/2", "open/later"];
-    assert_eq!(topics(slow.messages(SILENCE)), left);
+    assert_eq!(topics(slow.messages_at_least(4, SILENCE)), left);
     // After a reconnection and a restart of the broker, messages from the log are checked with the
     // current rules.
     broker.kill_and_restart();
     let mut away = Client::tcp(broker.mqtt, Version::V5);
     assert!(away.login(persistent("away")).session_present);
-    assert_eq!(topics(away.messages(Duration::from_secs(1))), left);
+    assert_eq!(
+        topics(away.messages_at_least(4, Duration::from_secs(1))),
+        left
+    );
     let mut writer = connected(&broker, Version::V5, Login::with("writer", "bert", "pb"));
     for id in ["slow", "away"] {
         assert_eq!(subscriptions(&broker, id), only_open, "{id}");
@@ -134,7 +137,7 @@ fn s21_rights_taken_away_end_live_subscriptions_and_what_waits() {
         [ReasonCode::GrantedQoS1]
     );
     writer.publish("secret/again", "", QoS::AtLeastOnce);
-    assert_eq!(topics(away.messages(SILENCE)), ["secret/again"]);
+    assert_eq!(topics(away.messages_at_least(1, SILENCE)), ["secret/again"]);
 }
 
 /// Both flows are completed by PUBREL, which carries no message.
@@ -211,7 +214,7 @@ fn s21_s45_waiting_messages_of_a_group_member_that_lost_its_rights_go_to_another
     files.write("acl.toml", &rules("\"bert\""));
     std::thread::sleep(REVOKED);
     // All but the one that was sent to anna.
-    assert_eq!(bert.messages(SILENCE).len(), 19);
+    assert_eq!(bert.messages_at_least(19, SILENCE).len(), 19);
 }
 
 #[test]
