@@ -60,6 +60,8 @@ fn files(folder: &Path, table: &str) -> Vec<PathBuf> {
 
 fn rows(folder: &Path, table: &str) -> Vec<Value> {
     let read = Command::new(python())
+        // Without a buffer, Python drops the rest of a long line if its process is paused.
+        .env_remove("PYTHONUNBUFFERED")
         .args(["-c", READER])
         .args(files(folder, table))
         .output()

@@ -344,6 +344,7 @@ impl Peer {
                 Ok(read) => self.input.extend_from_slice(&buffer[..read]),
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(format!("the server closed: {error}")),
             }
         }

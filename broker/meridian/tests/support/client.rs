@@ -185,6 +185,8 @@ impl Client {
                 {
                     return Received::Nothing;
                 }
+                // A read with a timeout ends this way if the process was paused.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(_) => return Received::Closed,
             }
         }

@@ -91,6 +91,7 @@ impl Wire {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     panic!("nothing came within {ANSWER_TIMEOUT:?}")
                 }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => panic!("{error}"),
             }
         }
@@ -106,6 +107,7 @@ impl Wire {
             match self.stream.read(&mut buffer) {
                 Ok(0) => return true,
                 Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return error.kind() == ErrorKind::ConnectionReset,
             }
         }
