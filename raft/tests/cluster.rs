@@ -179,7 +179,10 @@ async fn a_leader_cut_off_acknowledges_nothing_and_comes_back_as_a_follower() {
         if newer {
             break;
         }
-        assert!(started.elapsed() < WAIT_TIMEOUT, "no other node took over");
+        assert!(
+            started.elapsed() < Duration::from_secs(10),
+            "no other node took over"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.propose("after").await;
@@ -192,7 +195,7 @@ async fn a_leader_cut_off_acknowledges_nothing_and_comes_back_as_a_follower() {
     let started = Instant::now();
     while connected() {
         assert!(
-            started.elapsed() < WAIT_TIMEOUT,
+            started.elapsed() < Duration::from_secs(10),
             "nothing was heard for seconds"
         );
         tokio::time::sleep(Duration::from_millis(20)).await;

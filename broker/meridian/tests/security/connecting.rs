@@ -213,6 +213,6 @@ fn s18_a_reader_that_pauses_longer_than_its_keep_alive_is_not_taken_for_dead() {
         }
     }
     // Now the client itself is silent.
-    let reason = slow.wait_for_disconnect(WAIT);
+    let reason = slow.wait_for_disconnect(Duration::from_secs(10));
     assert_eq!(reason, Some(Some(ReasonCode::KeepAliveTimeout)));
 }

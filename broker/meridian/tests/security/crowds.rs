@@ -279,7 +279,7 @@ fn s13_a_keep_alive_above_the_cap_is_lowered_and_held() {
     });
     assert_eq!(connack.properties.server_keep_alive_s, Some(1));
     assert_eq!(
-        client.wait_for_disconnect(WAIT),
+        client.wait_for_disconnect(Duration::from_secs(6)),
         Some(Some(ReasonCode::KeepAliveTimeout))
     );
 }

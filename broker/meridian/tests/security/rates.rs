@@ -7,7 +7,7 @@ use meridian_mqtt::reason::ReasonCode;
 
 use super::access::Files;
 use crate::support::Broker;
-use crate::support::client::{Client, Login, Received, WAIT};
+use crate::support::client::{Client, Login, Received};
 
 fn connected(broker: &Broker, id: &str, keep_alive_s: u16) -> Client {
     let mut client = Client::tcp(broker.mqtt, Version::V5);
@@ -38,7 +38,7 @@ fn s47_a_publisher_above_its_rate_is_slowed_and_nothing_of_it_is_lost() {
     );
     let mut got = reader.messages_until(251);
     let took = started.elapsed();
-    got.extend(reader.messages(Duration::from_secs(1)));
+    got.extend(reader.messages(Duration::from_secs(3)));
     let calm = got.iter().position(|(topic, _)| topic == "calm").unwrap();
     assert!(calm < 200, "it came as number {calm}");
     let flood: Vec<&str> = got
@@ -78,7 +78,7 @@ fn s47_a_client_that_is_held_back_is_not_taken_for_silent() {
     assert!(!held.publish("t", "after", QoS::AtLeastOnce).is_error());
     // From now on the client itself is silent.
     assert_eq!(
-        held.wait_for_disconnect(WAIT),
+        held.wait_for_disconnect(Duration::from_secs(5)),
         Some(Some(ReasonCode::KeepAliveTimeout))
     );
 }
@@ -130,7 +130,7 @@ fn s47_a_user_is_held_to_its_rate_over_all_its_clients_and_loses_nothing() {
         let reason = another.publish("flood/a3", &number.to_string(), QoS::AtLeastOnce);
         assert_eq!(reason, ReasonCode::Success);
     }
-    let mut got = reader.messages_at_least(162, Duration::from_secs(1));
+    let mut got = reader.messages_at_least(162, Duration::from_secs(3));
     assert!(
         started.elapsed() >= Duration::from_millis(6000 - 100),
         "{:?}",

@@ -93,7 +93,7 @@ fn s17_the_retained_messages_of_a_user_are_limited_and_cleared_ones_make_room() 
         ..Login::with("mortal", "anna", "pa")
     };
     drop(connected(&broker, Version::V5, will));
-    let messages = reader.messages_at_least(1, SILENCE);
+    let messages = reader.messages_at_least(1, Duration::from_secs(3));
     assert_eq!(messages, [("wills/1".to_owned(), "will".to_owned())]);
     assert_eq!(retained(&broker, all.len()), set(&all));
     assert!(

@@ -198,7 +198,7 @@ fn rules_of_an_answer_hold_for_its_client_beside_those_of_the_file() {
     assert!(before.contains(&"own/own/y".to_owned()), "{before:?}");
     // When a will is due, it is checked with the rules of its connection (S20).
     drop(own);
-    let wills = topics(reader.messages_at_least(1, SILENCE));
+    let wills = topics(reader.messages_at_least(1, Duration::from_secs(3)));
     assert_eq!(wills, ["own/own/will"]);
     assert_eq!(login(&broker, Version::V5, with_will).0, yes);
     files.write(
