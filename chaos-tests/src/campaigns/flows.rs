@@ -30,7 +30,6 @@ const PER_ROUND: u64 = 1000;
 const WILLS_PER_ROUND: u64 = 104;
 /// Time limit for a round.
 const ROUND_MAX: Duration = Duration::from_secs(180);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for the last wills: their delay, and the time until a node counts as lost.
 const WILLS_MAX: Duration = Duration::from_secs(25);
 
@@ -40,8 +39,6 @@ struct Stage {
     seed: u64,
     /// Violations by kind: how often each occurred, and a description of the first.
     faults: Mutex<BTreeMap<&'static str, (u64, String)>>,
-    /// The connections that each node has accepted, by its address.
-    accepted: BTreeMap<SocketAddr, AtomicU64>,
     /// Connections that were cut by clients, and those that ended otherwise.
     cut: AtomicU64,
     lost: AtomicU64,
@@ -52,16 +49,6 @@ impl Stage {
     fn fault(&self, what: &'static str, which: impl FnOnce() -> String) {
         let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
         faults.entry(what).or_insert_with(|| (0, which())).0 += 1;
-    }
-
-    /// Waits until the node at `address` has accepted several new connections. A node that has
-    /// just started has no clients yet, so its kill would test nothing.
-    async fn wait_for_clients(&self, address: SocketAddr) {
-        let accepted = || self.accepted[&address].load(Ordering::Relaxed);
-        let wanted = accepted() + WORKERS as u64;
-        while accepted() < wanted {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
     }
 
     /// Reports the closed connections and all violations.
@@ -92,16 +79,25 @@ trait Worker: Sized + Send + 'static {
     ) -> impl Future<Output = Result<Self, String>> + Send;
 }
 
-/// Starts all workers of a kind, each with an equal part of `count`.
+/// Starts all workers of a kind, each with an equal part of `count`. A worker that has done its
+/// part goes on until `is_killed` is set, so the kill meets flows on a machine of any speed.
 fn set_out<W: Worker>(
     workers: Vec<W>,
     count: u64,
     victim: SocketAddr,
+    is_killed: &Arc<AtomicBool>,
 ) -> JoinSet<Result<W, String>> {
     let each = count / workers.len() as u64;
     let mut tasks = JoinSet::new();
     for worker in workers {
-        tasks.spawn(worker.round(each, victim));
+        let is_killed = Arc::clone(is_killed);
+        tasks.spawn(async move {
+            let mut worker = worker.round(each - 1, victim).await?;
+            while !is_killed.load(Ordering::Relaxed) {
+                worker = worker.round(1, victim).await?;
+            }
+            worker.round(1, victim).await
+        });
     }
     tasks
 }
@@ -120,7 +116,6 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         addresses: cluster.mqtt(),
         seed: options.seed,
         faults: Mutex::default(),
-        accepted: BTreeMap::from_iter(cluster.mqtt().into_iter().map(|at| (at, 0.into()))),
         cut: AtomicU64::new(0),
         lost: AtomicU64::new(0),
         is_over: AtomicBool::new(false),
@@ -141,7 +136,6 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         let victim = blocking(|| cluster.leader(SHARD, 0)).ok_or("the shard has no leader")?;
         let before = stage.lost.load(Ordering::Relaxed);
         let kill = async {
-            stage.wait_for_clients(stage.addresses[victim]).await;
             tokio::time::sleep(Duration::from_millis(200 + random.below(1000))).await;
             cluster.kill(&[victim])
         };
@@ -196,15 +190,21 @@ impl Workers {
 
     /// Does the work of one round, while `kill` kills the node at `victim`.
     async fn round(
-        self,
+        mut self,
         victim: SocketAddr,
         kill: impl Future<Output = Result<(), String>>,
     ) -> Result<Self, String> {
-        let handshakes = set_out(self.handshakes, PER_ROUND, victim);
-        let racers = set_out(self.racers, PER_ROUND, victim);
-        let retained_workers = set_out(self.retained_workers, PER_ROUND, victim);
-        let will_workers = set_out(self.will_workers, WILLS_PER_ROUND, victim);
+        // A node that was killed in an earlier round has lost the clients that do not roam.
+        for racer in &mut self.racers {
+            racer.publisher.move_to(victim).await?;
+        }
+        let is_killed = Arc::default();
+        let handshakes = set_out(self.handshakes, PER_ROUND, victim, &is_killed);
+        let racers = set_out(self.racers, PER_ROUND, victim, &is_killed);
+        let retained_workers = set_out(self.retained_workers, PER_ROUND, victim, &is_killed);
+        let will_workers = set_out(self.will_workers, WILLS_PER_ROUND, victim, &is_killed);
         kill.await?;
+        is_killed.store(true, Ordering::Relaxed);
         let (handshakes, racers, retained_workers, will_workers) = tokio::try_join!(
             back(handshakes),
             back(racers),

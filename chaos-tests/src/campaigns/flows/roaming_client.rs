@@ -81,15 +81,24 @@ impl RoamingClient {
 
     /// Connects to any node that accepts the client, unless it is connected.
     pub(super) async fn ensure_connected(&mut self) -> Result<(), String> {
+        self.connect(None).await
+    }
+
+    /// Cuts the connection, and connects to the node at `address`.
+    pub(super) async fn move_to(&mut self, address: SocketAddr) -> Result<(), String> {
+        self.cut();
+        self.connect(Some(address)).await
+    }
+
+    async fn connect(&mut self, wanted: Option<SocketAddr>) -> Result<(), String> {
         let started = Instant::now();
         while self.client.is_none() {
-            let address: SocketAddr = self.random.choose(&self.stage.addresses);
+            let address = wanted.unwrap_or_else(|| self.random.choose(&self.stage.addresses));
             match Client::connect(address, &self.hello).await {
                 Ok((client, ack)) => {
                     if self.had_session && self.persists() && !ack.session_present {
                         self.stage.fault(FORGOTTEN, || self.hello.id.clone());
                     }
-                    self.stage.accepted[&address].fetch_add(1, Ordering::Relaxed);
                     self.had_session = true;
                     self.client = Some(client);
                 }

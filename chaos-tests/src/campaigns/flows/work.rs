@@ -179,7 +179,7 @@ impl ReceivingClient {
 /// Publishes to each topic as soon as another client has received the SUBACK for it.
 pub(super) struct Racer {
     reader: RoamingClient,
-    publisher: RoamingClient,
+    pub(super) publisher: RoamingClient,
     number: usize,
     topics: u64,
     pub(super) raced: u64,
