@@ -81,6 +81,7 @@ pub struct Cluster {
     groups: BTreeMap<String, Arc<Group>>,
     nodes: Mutex<BTreeMap<u64, Running>>,
     services: Mutex<Vec<Service>>,
+    limits: Mutex<LimitsConfig>,
     connections: Mutex<u64>,
     /// The node with mistakes in its file, if any.
     careless: Option<u64>,
@@ -125,10 +126,16 @@ impl Cluster {
             groups,
             nodes: Mutex::default(),
             services: Mutex::default(),
+            limits: Mutex::new(limits()),
             connections: Mutex::default(),
             careless,
             founded_in_error: Mutex::default(),
         })
+    }
+
+    /// Changes the limits with which nodes start.
+    pub fn change_limits(&self, change: impl FnOnce(&mut LimitsConfig)) {
+        change(&mut self.limits.lock());
     }
 
     /// Lets node `id` take longer to open its replica of `group`, as with a large state.
@@ -430,22 +437,7 @@ impl Cluster {
             device_regions: DeviceRegions::new(by_device, "default".to_owned()),
             max_hold: None,
             settings: shards,
-            limits: LimitsConfig {
-                receive_maximum: u16::MAX,
-                max_inflight: DefaultLimit::given(16),
-                max_keep_alive: Duration::MAX,
-                max_session_expiry: Duration::MAX,
-                max_queued: DefaultLimit {
-                    value: 10_000,
-                    is_given: false,
-                },
-                device_rate: None,
-                max_memory: Some(u64::MAX),
-                max_event_bytes: u64::MAX,
-                max_unread_bytes: 0,
-                max_unread_age: Duration::ZERO,
-                ..LimitsConfig::default()
-            },
+            limits: self.limits.lock().clone(),
             shared: SharedStrategy::Devices,
             has_sinks: false,
             uncopied_bytes_max: None,
@@ -460,6 +452,25 @@ impl Cluster {
             zone: String::new(),
             copies: self.layout.role(id),
         }
+    }
+}
+
+fn limits() -> LimitsConfig {
+    LimitsConfig {
+        receive_maximum: u16::MAX,
+        max_inflight: DefaultLimit::given(16),
+        max_keep_alive: Duration::MAX,
+        max_session_expiry: Duration::MAX,
+        max_queued: DefaultLimit {
+            value: 10_000,
+            is_given: false,
+        },
+        device_rate: None,
+        max_memory: Some(u64::MAX),
+        max_event_bytes: u64::MAX,
+        max_unread_bytes: 0,
+        max_unread_age: Duration::ZERO,
+        ..LimitsConfig::default()
     }
 }
 

@@ -157,6 +157,14 @@ impl Layout {
         self
     }
 
+    /// The same layout in which nodes put the sessions of their clients into `regions`, in turn
+    /// with the default shards if there are fewer than three.
+    #[must_use]
+    pub fn with_sessions_in(mut self, regions: &'static [&'static str]) -> Self {
+        self.session_regions = regions;
+        self
+    }
+
     fn homes(sim: &Sim) -> Self {
         if sim.seed % 2 == 1 {
             let mut layout = Self::light(sim, None);

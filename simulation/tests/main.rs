@@ -8,6 +8,7 @@ mod erasures;
 mod fleet;
 mod jobs;
 mod leaders;
+mod lost_home;
 mod operators;
 mod outages;
 mod redelivery;

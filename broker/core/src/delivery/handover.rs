@@ -148,6 +148,8 @@ struct Handover<'a> {
     source: &'a Shard,
     /// The first event that was not processed yet.
     next: Offset,
+    /// The end of the last gap. The events below it count as deleted, even if the log has them.
+    skipped_to: Offset,
     homes: BTreeMap<ShardIndex, Home>,
     /// The homes that have a transfer in progress.
     busy: BTreeSet<ShardIndex>,
@@ -175,6 +177,7 @@ impl<'a> Handover<'a> {
             dispatch,
             source,
             next: start(shards, &homes, source.tail.head()),
+            skipped_to: Offset(0),
             homes,
             busy: BTreeSet::new(),
             transfers: FuturesUnordered::new(),
@@ -343,6 +346,9 @@ impl<'a> Handover<'a> {
             runtime::sleep(EXCERPT_POLL_INTERVAL).await;
             return true;
         }
+        if let Some(next) = shard.given_up.skip(self.next) {
+            (self.next, self.skipped_to) = (next, next);
+        }
         let events = match shard.events(self.next, EVENTS_MAX) {
             Ok(events) => events,
             Err(error) => {
@@ -466,7 +472,8 @@ impl<'a> Handover<'a> {
     ) -> BTreeSet<ShardIndex> {
         let (shards, shard) = (self.shards, self.source);
         let mut round = BTreeSet::new();
-        let first = shard.state.lock().first_offset().min(upto);
+        let first = shard.state.lock().first_offset();
+        let first = first.max(self.skipped_to).min(upto);
         for (&home, at) in &self.homes {
             let mut items = items.by_home.remove(&home).unwrap_or_default();
             if self.busy.contains(&home) {

@@ -7,14 +7,10 @@ use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{Offset, log};
 
 use super::items::{ItemContent, SessionItem};
-use crate::shards::{Shard, Shards};
+use crate::shards::{GAP_MIN, Shard, Shards};
 
-/// A shorter gap is no loss: the handover passes up to so many events without telling a home that
-/// has no message among them.
-pub(super) const GAP_MIN: u64 = 8192;
-
-/// The losses of the sessions in `home`, which has the events of `source` below `handed`. The log
-/// of `source` begins at `first`.
+/// The losses of the sessions in `home`, which has the events of `source` below `handed`. The
+/// handover goes on at `first`.
 pub(super) fn losses(
     shards: &Shards,
     (source, first): (&Shard, Offset),

@@ -6,9 +6,9 @@
 //! - `following` gets the events of shards without a replica here from other nodes.
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
 //! - `items` decides whether a queue gets a copy of a message, or a reference to its event.
-//! - `queue_upkeep` runs the leader's work on references: `ref_expiry` with its `lag_alarm`,
-//!   `orphans` with `recalls`, and `absent_members`. `moving_groups` keeps new events behind the
-//!   orphans.
+//! - `queue_upkeep` runs the leader's work on references: `ref_expiry` with its `lag_alarm` and
+//!   `stuck_homes`, `orphans` with `recalls`, and `absent_members`. `moving_groups` keeps new
+//!   events behind the orphans.
 //! - `replay` reads past events for a subscription.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
@@ -39,6 +39,7 @@ mod redelivery;
 mod ref_expiry;
 mod replay;
 mod routes;
+mod stuck_homes;
 
 pub use dispatch::Dispatch;
 pub use effects::{ShardEffects, end_subscribers};

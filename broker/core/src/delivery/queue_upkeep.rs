@@ -31,6 +31,7 @@ impl QueueUpkeep {
             let is_leader = *leads.borrow_and_update();
             // A replay under another leader may refer to older events.
             shard.referred_from.store(0, Ordering::Release);
+            shard.given_up.clear();
             let alarm = LagAlarm::new(self.problems.clone());
             let work = Box::pin(futures::future::join3(
                 ref_expiry::run(shards, dispatch, shard, self.limits, alarm),

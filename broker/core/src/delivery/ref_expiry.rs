@@ -17,8 +17,8 @@ use super::backlog_budget::COPY_OVERHEAD_BYTES;
 use super::dispatch::Dispatch;
 use super::homes::subscribed_homes;
 use super::lag_alarm::LagAlarm;
-use super::missed_events::GAP_MIN;
 use super::queue_fill::QueueFill;
+use super::stuck_homes::StuckHomes;
 use crate::shards::{
     CommandRefusal, EventLimits, Retention, SessionBounds, Shard, Shards, Unanswered,
 };
@@ -44,6 +44,7 @@ pub(super) async fn run(
         dispatch,
         source,
         bounds: SessionBounds::default(),
+        stuck: StuckHomes::default(),
     };
     loop {
         dispatch
@@ -54,6 +55,7 @@ pub(super) async fn run(
         let Some(now_ms) = source.leader.now_ms() else {
             continue;
         };
+        expiry.stuck.update(shards, source);
         let Some(oldest) = expiry.hold_log() else {
             alarm.report(&source.name, &[], &[]);
             continue;
@@ -86,11 +88,14 @@ struct RefExpiry<'a> {
     dispatch: &'a Dispatch,
     source: &'a Shard,
     bounds: SessionBounds,
+    stuck: StuckHomes,
 }
 
 /// The next command for one session.
 struct ExpiryPlan {
     command: log::ExpireRefs,
+    /// The oldest event that the queue refers to.
+    oldest: Offset,
     /// The references that become copies, as far as `room_bytes` allows.
     copied: Vec<(u64, EventRef)>,
     room_bytes: u64,
@@ -103,21 +108,23 @@ impl RefExpiry<'_> {
         // Read before the queues: references that are added later are to events from here on.
         let mut held = self.source.handed_over.load(Ordering::Acquire);
         let mut oldest = None;
-        // A home that is down or cut off keeps the log only up to the quota, like a long queue. The
-        // gap must be long enough for the handover to recognise it as a loss.
-        let is_away = |home: &Shard| home.is_down() || home.may_miss_subscribers();
+        // A home that is stuck or cut off keeps the log only up to the quota, like a long queue.
+        let is_away = |home: &Shard| {
+            let cursor = || home.state.lock().handed(name);
+            home.may_miss_subscribers()
+                || home.is_down() && self.stuck.contains(home.index, cursor())
+        };
         if self
             .shards
             .iter()
             .any(|home| is_away(home) && self.shards.may_have_sessions(home))
         {
             oldest = Some(Offset(held));
-            if self.bounds.lost_below >= held + 2 * GAP_MIN {
-                held = self.bounds.lost_below;
-            }
+            held = self.source.given_up.give_up(held, self.bounds.lost_below);
         }
         for home in subscribed_homes(self.shards, &self.dispatch.subscriptions) {
             let (is_down, state) = (home.is_down(), home.state.lock());
+            let is_stuck = is_down && self.stuck.contains(home.index, state.handed(name));
             let mut note = |offset: Option<_>| oldest = offset.into_iter().chain(oldest).min();
             note(state.orphans().oldest_offset(name));
             for session in state.log_readers() {
@@ -128,7 +135,7 @@ impl RefExpiry<'_> {
                         .then_some(Offset(0)),
                 );
                 // Its connection finds out that the events of its references are gone.
-                let referred = session.refs.oldest_offset(name).filter(|_| !is_down);
+                let referred = session.refs.oldest_offset(name).filter(|_| !is_stuck);
                 held = referred.map_or(held, |it| held.min(it.0));
             }
         }
@@ -186,12 +193,16 @@ impl RefExpiry<'_> {
     async fn expire(&self, home: &Shard, client_id: &str) -> Result<(), ExpiryError> {
         while let Some(mut plan) = self.plan(home, client_id) {
             self.copy(&mut plan).await?;
-            let mut command = plan.command;
+            let (mut command, first) = (plan.command, self.source.state.lock().first_offset());
             // Events are lost only when no further copy has room.
             if !command.copies.is_empty() {
                 command.lost_below = 0;
             } else if command.lost_below == 0 {
                 break;
+            } else if plan.oldest < first {
+                // These events were deleted while the home was down. Later ones can still become
+                // copies, also those that a handover is adding at this moment.
+                command.lost_below = command.lost_below.min(first.0);
             }
             if home
                 .propose(log::command::Body::ExpireRefs(command))
@@ -237,6 +248,7 @@ impl RefExpiry<'_> {
         };
         Some(ExpiryPlan {
             command,
+            oldest,
             copied,
             room_bytes,
         })

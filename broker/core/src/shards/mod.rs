@@ -8,7 +8,8 @@
 //!   clients that publish often for the shorter `rounds`. A leader also waits for late
 //!   `peer_batches`. `overload` reports full queues.
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
-//! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
+//! - `tail` has the newest events in memory; `retention` decides which ones stay on disk, and
+//!   `given_up` has those that no longer stay for a home that is away.
 //! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
 //!   the other nodes, and these answer `questions`. `feed` has the cursor in the events.
 //!   `excerpt` has the sessions that this node needs, and `session_reads` asks for the others.
@@ -25,6 +26,7 @@ mod exports;
 mod fake_publisher;
 mod feed;
 mod fixes_queue;
+mod given_up;
 mod held_ids;
 mod homes;
 mod intake;
@@ -73,6 +75,8 @@ pub(crate) use excerpt::{ExcerptProgress, run_excerpt_reader};
 pub use exports::Exports;
 use feed::EventFeed;
 pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, RedirectRound};
+pub(crate) use given_up::GAP_MIN;
+use given_up::GivenUpEvents;
 pub(crate) use held_ids::{HeldIds, WillIds};
 pub use homes::SessionPlace;
 pub use intake::{Gate, Intake};
@@ -162,6 +166,7 @@ pub struct Shard {
     pub(crate) chosen_below: AtomicU64,
     /// No queue refers to an event below this offset, or will. Only the leader raises it.
     pub(crate) referred_from: AtomicU64,
+    pub(crate) given_up: GivenUpEvents,
     /// All sinks of this node have read the events below this offset; `None` if there are no sinks.
     pub unread: SharedOffset,
     /// The sinks that write the events of this shard on this node have written those below this

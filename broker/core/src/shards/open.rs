@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::backend::GroupBackend;
 use super::fixes_queue::{FixesPublish, FixesQueue};
+use super::given_up::GivenUpEvents;
 use super::leader::{Leader, Leading, follow};
 use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
@@ -137,6 +138,7 @@ impl ShardContext {
             handed_over: AtomicU64::new(0),
             chosen_below: AtomicU64::new(0),
             referred_from: AtomicU64::new(0),
+            given_up: GivenUpEvents::default(),
             unread: SharedOffset::new(self.unread),
             written: SharedOffset::new(self.unread),
             // Until the regions of the cluster are known.
