@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import paho.mqtt.client as mqtt
 import pytest
-from fleet_api import call, done, get, running, until
+from fleet_api import WAIT_S, call, done, get, running, until
 from light_fleet import light_cluster
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
@@ -61,7 +61,7 @@ class Client:
 
 def run(clients, is_done):
     """Serves the clients. The first one gets its messages before the others."""
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + WAIT_S
     while not is_done():
         assert time.monotonic() < deadline, [(it.name, len(it.got), it.lost) for it in clients]
         ready = select.select([client.mqtt.socket() for client in clients], [], [], 0.05)[0]

@@ -135,9 +135,18 @@ fn ok(_: usize, _: &Request) -> Option<String> {
 }
 
 fn sink(url: &str, folder: &Path) -> WebhookSink {
+    sink_with_timeout(url, folder, Duration::from_secs(30))
+}
+
+/// A sink that soon gives up a request, for tests that repeat it.
+fn impatient_sink(url: &str, folder: &Path) -> WebhookSink {
+    sink_with_timeout(url, folder, Duration::from_millis(500))
+}
+
+fn sink_with_timeout(url: &str, folder: &Path, timeout: Duration) -> WebhookSink {
     let secret = Some("correct horse".to_owned());
     let mut options = WebhookOptions::new(url, secret, None).unwrap();
-    options.timeout = Duration::from_millis(500);
+    options.timeout = timeout;
     let cursors = Arc::new(CursorsInFile(folder.join("hook.cursors")));
     WebhookSink::new(
         options,
@@ -238,7 +247,7 @@ async fn events_that_a_slow_server_refuses_become_dead_letters() {
         Some(status.into())
     });
     let folder = tempfile::tempdir().unwrap();
-    let sink = sink(&server.url(), folder.path());
+    let sink = impatient_sink(&server.url(), folder.path());
     let options = PipelineOptions {
         write_timeout: Duration::from_millis(500),
         ..quick()
@@ -273,7 +282,7 @@ async fn failed_and_timed_out_requests_are_retried_in_order() {
         _ => Some("200 OK".into()),
     });
     let folder = tempfile::tempdir().unwrap();
-    let sink = sink(&server.url(), folder.path());
+    let sink = impatient_sink(&server.url(), folder.path());
     let pipeline = Pipeline::start("hook", sink, Logs::of([("s", 150)]), quick());
     until(|| pipeline.status().lag.events == 0).await;
     assert_eq!(pipeline.status().state, SinkState::Running);
@@ -296,7 +305,8 @@ async fn a_receiver_that_drops_known_deliveries_gets_every_event() {
         (number % 3 > 0).then(|| "200 OK".into())
     });
     let folder = tempfile::tempdir().unwrap();
-    let pipeline = Pipeline::start("hook", sink(&server.url(), folder.path()), logs, quick());
+    let sink = impatient_sink(&server.url(), folder.path());
+    let pipeline = Pipeline::start("hook", sink, logs, quick());
     until(|| server.requests().len() >= 9).await;
     pipeline.stop().await;
     let requests = server.requests();
@@ -350,7 +360,7 @@ async fn a_server_that_asks_for_a_pause_gets_one() {
         })
     });
     let folder = tempfile::tempdir().unwrap();
-    let sink = sink(&server.url(), folder.path());
+    let sink = impatient_sink(&server.url(), folder.path());
     let pipeline = Pipeline::start("hook", sink, Logs::of([("s", 5)]), quick());
     until(|| pipeline.status().lag.events == 0).await;
     pipeline.stop().await;

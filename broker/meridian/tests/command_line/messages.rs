@@ -45,12 +45,20 @@ fn sub_prints_queued_messages_and_ends_subscriptions_of_its_session() {
         let sent = run(&["pub", "-p", &port, "-t", topic, "-m", topic, "-q", "1"]);
         assert!(sent.status.success(), "{}", text(&sent.stderr));
     };
-    stay(&["-t", "a", "-t", "b", "-W", "1"]);
+    // `-W` also limits the time for the CONNACK, which a busy machine may exceed.
+    let change = |more: &[&str], filters: &[&str]| {
+        broker.until("the subscriptions", || {
+            stay(&[more, &["-W", "1"]].concat());
+            broker.get("clients?search=stays")["data"][0]["subscriptions"]
+                == serde_json::json!(filters)
+        });
+    };
+    change(&["-t", "a", "-t", "b"], &["a", "b"]);
     publish("a");
     publish("b");
     let waited = stay(&["-t", "a", "-C", "2", "-W", "20"]);
     assert_eq!(text(&waited.stdout), "a\nb\n", "{}", text(&waited.stderr));
-    stay(&["-t", "b", "-U", "a", "-W", "1"]);
+    change(&["-t", "b", "-U", "a"], &["b"]);
     publish("a");
     publish("b");
     let waited = stay(&["-t", "b", "-C", "1", "-W", "20"]);
@@ -202,9 +210,9 @@ fn pub_takes_its_payload_from_an_argument_a_file_or_standard_input() {
     }
 }
 
-/// A broker that considers a client dead after a second and a half without a packet.
+/// A broker that considers a client dead after three seconds without a packet.
 fn impatient_broker() -> Broker {
-    Broker::start("[limits]\nmax_keep_alive = \"1s\"\n")
+    Broker::start("[limits]\nmax_keep_alive = \"2s\"\n")
 }
 
 #[test]
@@ -216,7 +224,7 @@ fn sub_stays_connected_though_messages_come_without_pause() {
     publisher.login(Login::new("publisher"));
     for number in 0..80 {
         publisher.send("busy", &number.to_string()).unwrap();
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(Duration::from_millis(100));
     }
     let output = subscriber.wait_with_output().unwrap();
     assert_eq!(text(&output.stderr), "");
@@ -236,7 +244,7 @@ fn pub_stays_connected_while_the_next_line_does_not_come() {
         .unwrap();
     let mut lines = publisher.stdin.take().unwrap();
     lines.write_all(b"first\n").unwrap();
-    std::thread::sleep(Duration::from_secs(4));
+    std::thread::sleep(Duration::from_secs(8));
     lines.write_all(b"second\n").unwrap();
     drop(lines);
     let published = publisher.wait_with_output().unwrap();

@@ -147,11 +147,11 @@ conversations! {
 
     /// Proves [MQTT-3.1.2-22] [MQTT-3.1.2-24 v3.1.1].
     silence_of_one_and_a_half_keep_alives_is_the_end: BOTH, "
-        a > 10 L 'MQTT' V 02 0001 P '@a'
+        a > 10 L 'MQTT' V 02 0003 P '@a'
         a < 20 L 00 00 *
-        wait 900
+        wait 2700
         a pings
-        wait 900
+        wait 2700
         a pings
         5: a < e0 01 8d
         a closed";

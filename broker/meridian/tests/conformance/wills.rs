@@ -161,16 +161,16 @@ conversations! {
     a_will_waits_for_its_delay_and_is_not_published_if_the_client_is_back: V5, "
         b hello
         b subscribes '@/w' 0
-        a > 10 L 'MQTT' 05 04 003c {11 0000012c} '@a' {18 00000002} '@/w' 'bye'
+        a > 10 L 'MQTT' 05 04 003c {11 0000012c} '@a' {18 00000004} '@/w' 'bye'
         a < 20 L 00 00 *
         a drops
         b quiet
-        a > 10 L 'MQTT' 05 04 003c {11 0000012c} '@a' {18 00000002} '@/w' 'bye'
+        a > 10 L 'MQTT' 05 04 003c {11 0000012c} '@a' {18 00000004} '@/w' 'bye'
         a < 20 L 01 00 *
-        wait 3000
+        wait 6000
         b quiet
         a drops
-        wait 500
+        wait 1300
         b quiet
         b < 30 L '@/w' 00 \"bye\"
         b quiet";

@@ -88,14 +88,12 @@ fn a_device_has_one_rate_over_all_nodes() {
 }
 
 /// Sends the beginning of a request, and returns when the broker closes the connection.
-fn closed_after(mut stream: &TcpStream, start: &str) -> Duration {
+fn wait_for_close(mut stream: &TcpStream, start: &str) {
     stream.set_read_timeout(Some(WAIT)).unwrap();
     stream.write_all(start.as_bytes()).unwrap();
-    let started = Instant::now();
     let mut rest = Vec::new();
     let read = stream.read_to_end(&mut rest);
     assert!(read.is_ok(), "{read:?}");
-    started.elapsed()
 }
 
 #[test]
@@ -104,14 +102,18 @@ fn idle_connections_stay_as_long_as_those_of_mqtt_and_unfinished_requests_do_not
     let connect = || TcpStream::connect(("127.0.0.1", ingest.port)).unwrap();
     let head = "POST /publish/t HTTP/1.1\r\nHost: x\r\n";
     for start in ["P", head, "PRI * HTTP/2.0\r\n"] {
-        let took = closed_after(&connect(), start);
+        let started = Instant::now();
+        wait_for_close(&connect(), start);
+        let took = started.elapsed();
         assert!(took >= Duration::from_millis(900), "{start}: {took:?}");
     }
     let stream = connect();
     let mut reader = &stream;
     stream.set_read_timeout(Some(WAIT)).unwrap();
+    let mut requested = Instant::now();
     for pause in [0, 2500] {
         std::thread::sleep(Duration::from_millis(pause));
+        requested = Instant::now();
         let request = format!("{head}Content-Length: 1\r\n\r\nx");
         (&stream).write_all(request.as_bytes()).unwrap();
         let mut status = [0; 12];
@@ -124,7 +126,8 @@ fn idle_connections_stay_as_long_as_those_of_mqtt_and_unfinished_requests_do_not
             last.push(byte[0]);
         }
     }
-    let took = closed_after(&stream, "");
+    wait_for_close(&stream, "");
+    let took = requested.elapsed();
     assert!(
         took >= Duration::from_millis(5500),
         "one and a half keep alives: {took:?}"

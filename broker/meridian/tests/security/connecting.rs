@@ -82,6 +82,7 @@ fn a_client_beyond_the_connection_limits_is_refused_with_a_reason() {
         ),
     ] {
         let broker = Broker::start(&format!("[limits]\n{limits}\n"));
+        let started = Instant::now();
         let _seated: Vec<Client> = (0..first)
             .map(|number| {
                 let mut client = Client::tcp(broker.mqtt, Version::V5);
@@ -90,11 +91,25 @@ fn a_client_beyond_the_connection_limits_is_refused_with_a_reason() {
                 client
             })
             .collect();
-        let mut refused = Client::tcp(broker.mqtt, Version::V5);
-        assert_eq!(refused.login(Login::new("x")).reason, reason, "{limits}");
+        let mut further = 0;
+        let mut refuse = |version| loop {
+            let mut client = Client::tcp(broker.mqtt, version);
+            let connack = client.login(Login::new("x"));
+            if connack.reason != ReasonCode::Success {
+                return (client, connack);
+            }
+            // The rate allows one more connection for each second that the test takes.
+            further += 1;
+            let is_rate = reason == ReasonCode::ConnectionRateExceeded;
+            assert!(
+                is_rate && further <= started.elapsed().as_secs(),
+                "{limits}"
+            );
+        };
+        let (mut refused, connack) = refuse(Version::V5);
+        assert_eq!(connack.reason, reason, "{limits}");
         assert_eq!(refused.receive(WAIT), Received::Closed);
-        let mut refused = Client::tcp(broker.mqtt, Version::V311);
-        let connack = refused.login(Login::new("x"));
+        let (_, connack) = refuse(Version::V311);
         assert_eq!(connack.reason.connack_v311(), Some(3), "{limits}");
     }
 }

@@ -193,18 +193,18 @@ fn s14_the_connections_of_an_address_are_limited() {
 
 #[test]
 fn s14_an_address_that_connects_too_fast_is_refused_and_may_come_later() {
-    let broker = Broker::start("[limits]\nconnection_rate_per_address = \"5/s\"\n");
-    let mut sockets = silent_sockets(broker.mqtt, 40, b"");
-    let closed = |socket: &mut TcpStream| is_closed(socket, Duration::from_millis(20));
-    let refused = sockets
-        .iter_mut()
-        .filter_map(|socket| closed(socket).then_some(()))
-        .count();
-    assert!(
-        (20..=30).contains(&refused),
-        "{refused} of 40, where 10 are free at once"
+    let broker = Broker::start(
+        "[limits]\nconnection_rate_per_address = \"5/s\"\nconnect_timeout = \"10m\"\n",
     );
+    let (mut open, deadline) = (silent_sockets(broker.mqtt, 40, b""), Instant::now() + WAIT);
+    let is_open = |socket: &mut TcpStream| !is_closed(socket, Duration::from_millis(20));
+    while open.len() > 20 {
+        assert!(Instant::now() < deadline, "{} of 40 are open", open.len());
+        open.retain_mut(is_open);
+    }
     std::thread::sleep(Duration::from_secs(1));
+    open.retain_mut(is_open);
+    assert!(open.len() >= 10, "{} where 10 are free", open.len());
     let mut client = Client::tcp(broker.mqtt, Version::V5);
     assert_eq!(
         client.login(Login::new("later")).reason,

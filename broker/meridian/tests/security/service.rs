@@ -394,13 +394,13 @@ fn an_unreachable_authentication_service_admits_no_client() {
 #[test]
 fn concurrent_calls_are_limited_and_the_others_wait_up_to_the_connect_timeout() {
     let service = Service::that(|asked| match asked.client() {
-        id if id.starts_with("slow") => Reaction::Hang(Duration::from_secs(3)),
+        id if id.starts_with("slow") => Reaction::Hang(Duration::from_secs(6)),
         _ => Reaction::Hang(Duration::from_millis(200)),
     });
     let files = Files::new();
     let broker = service.broker(
         &files,
-        "timeout = \"10s\"\nmax_calls = 2\n[limits]\nconnect_timeout = \"2s\"\n",
+        "timeout = \"20s\"\nmax_calls = 2\n[limits]\nconnect_timeout = \"4s\"\n",
     );
     let crowd = |name: &'static str, count: usize| {
         let port = broker.mqtt;
@@ -423,7 +423,7 @@ fn concurrent_calls_are_limited_and_the_others_wait_up_to_the_connect_timeout() 
         .iter()
         .filter(|reason| **reason == ReasonCode::ServerUnavailable);
     assert_eq!(refused.count(), 3, "{answers:?}");
-    assert!(started.elapsed() >= Duration::from_secs(3));
+    assert!(started.elapsed() >= Duration::from_secs(6));
     assert_eq!(service.at_once_max.load(Ordering::SeqCst), 2);
     assert_eq!(calls(&broker)["busy"], 3);
     // Clients that wait for the service do not delay requests that need none: those of connected

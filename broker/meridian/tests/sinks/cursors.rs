@@ -145,8 +145,8 @@ fn when_the_leader_is_killed_a_sink_repeats_only_the_most_recent_events() {
             usize::try_from(number).unwrap()
         });
         std::thread::sleep(Duration::from_secs(3));
+        until_received(&subscriber, 1, || cluster.nodes[leader].log());
         let old = subscriber.received().len();
-        assert!(old > 0, "{}", cluster.nodes[leader].log());
         std::thread::sleep(LOGGED);
         cluster.nodes[leader].kill();
         cluster.until("another leader", |cluster| {
