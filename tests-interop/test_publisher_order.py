@@ -1,7 +1,6 @@
 """The messages of a publisher keep their order when their QoS changes, on each kind of node."""
 
 import itertools
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -11,9 +10,6 @@ from light_fleet import light_cluster
 from test_light_subscribers import Client
 
 ROUNDS = 4
-REPLICAS = 3
-# A replica holds a message of QoS 0 for so long while it lacks earlier events.
-HELD_S = 0.1
 
 
 @pytest.fixture(scope="module")
@@ -35,17 +31,10 @@ def test_each_pair_of_qos_levels_arrives_in_order(nodes: list[Broker], place: in
             # At QoS 2, the library would hold a message back until its PUBREL.
             subscriber.subscribe(topic, 1)
         publisher = clients.enter_context(Client(nodes[place]))
-        sent_at = []
         for number, qos in sent:
-            sent_at.append(time.monotonic())
             publisher.publish(topic, [number, qos], qos)
         for at, subscriber in enumerate(subscribers):
-            got = subscriber.wait_for(len(sent))
-            took = {number: message.timestamp - sent_at[number]
-                    for (number, _), message in zip(got, subscriber.messages, strict=True)}
-            for first, second in itertools.combinations(got, 2):
+            for first, second in itertools.combinations(subscriber.wait_for(len(sent)), 2):
                 # Nothing acknowledges QoS 0, so the log may reach another node before it does.
                 is_race = at != place and second[1] == 0 < first[1]
-                has_waited = (at != place and at < REPLICAS and first[1] == 0 < second[1]
-                              and took[first[0]] >= HELD_S)
-                assert first < second or is_race or has_waited, f"on node {at + 1}"
+                assert first < second or is_race, f"on node {at + 1}"

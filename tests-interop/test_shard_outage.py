@@ -44,13 +44,7 @@ def ask(api: Api, path: str, body: Any = None, method: str = "") -> Reply:
 
 
 def whole(api: Api, path: str, body: Any = None, method: str = "") -> Any:
-    """Repeats a request only during an election in another group, whose voters are all needed."""
-    def answered() -> Reply | None:
-        reply = ask(api, path, body, method)
-        is_final = reply.status != 503 or "oulu" in reply.text or "before you repeat" in reply.text
-        return reply if is_final else None
-
-    reply = until(answered)
+    reply = ask(api, path, body, method)
     assert reply.status < 300 and reply.missing is None, (path, reply)
     return json.loads(reply.text or "null")
 
