@@ -57,6 +57,20 @@ fn nodes_whose_clocks_differ_write_more_entries_but_answer_as_soon() {
 }
 
 #[test]
+fn the_ticks_of_a_fleet_outlast_a_pause_of_the_nodes() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = fleet_in_one_shard(&sim, 250 * MS);
+    for node in THREE_NODES {
+        sim.stop(*node, sim.now() + 300 * MS);
+    }
+    fleet.run(400 * MS);
+    let (entries, delay) = last_second(fleet);
+    assert!(entries <= 45, "{entries} entries");
+    assert!(delay <= 50 * MS, "{delay} ns");
+}
+
+#[test]
 fn a_few_devices_wait_for_no_tick() {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);

@@ -31,6 +31,8 @@ const PUBLISHES_MIN: u32 = 2;
 /// The score rises by one for each period with [`PUBLISHES_MIN`]. The node ticks from this score.
 const SCORE_MIN: u32 = 32;
 const SCORE_MAX: u32 = 2 * SCORE_MIN;
+/// Most sparse periods that the publishes before them make up for: two seconds.
+const RESERVE_MAX: u32 = 84;
 
 /// The ticks of all shards of this node.
 #[derive(Debug)]
@@ -47,6 +49,10 @@ struct TickState {
     /// fleet has single ones by chance. A program that uses many connections one after the other
     /// has only such periods while the node ticks, and soon ends the ticks.
     sparse: u32,
+    /// Sparse periods that do not count. While the node ticks, it gains one for each
+    /// [`PUBLISHES_MIN`] beyond those that a period needs. A node that pauses or is behind reads
+    /// nothing for many periods, and needs its ticks most right afterwards.
+    reserve: u32,
 }
 
 /// The two moments of a tick.
@@ -65,6 +71,7 @@ impl Default for Ticks {
             publishes: 0,
             score: 0,
             sparse: 0,
+            reserve: 0,
         }))
     }
 }
@@ -129,14 +136,7 @@ impl TickState {
             return;
         }
         let periods = u32::try_from(periods).unwrap_or(u32::MAX);
-        let is_dense = std::mem::take(&mut self.publishes) >= PUBLISHES_MIN;
-        if is_dense {
-            (self.score, self.sparse) = (SCORE_MAX.min(self.score + 1), 0);
-        }
-        for _ in u32::from(is_dense)..periods.min(SCORE_MAX) {
-            self.sparse = self.sparse.saturating_add(1);
-            self.score = self.score.saturating_sub(self.sparse);
-        }
+        self.score_periods(periods);
         let period_ms = i64::try_from(TICK_INTERVAL.as_millis()).unwrap_or(i64::MAX);
         let passed = Duration::from_millis(wall_ms().rem_euclid(period_ms).unsigned_abs());
         let by_clock = now.checked_sub(passed).unwrap_or(now);
@@ -145,6 +145,24 @@ impl TickState {
         let error = steady.max(by_clock) - steady.min(by_clock);
         let is_right = error.min(TICK_INTERVAL.abs_diff(error)) <= Duration::from_millis(1);
         self.last = if is_right { steady } else { by_clock };
+    }
+
+    /// Scores the present period, and the empty ones after it: `periods` in all.
+    fn score_periods(&mut self, periods: u32) {
+        let surplus = (std::mem::take(&mut self.publishes) / PUBLISHES_MIN).checked_sub(1);
+        if let Some(surplus) = surplus {
+            if self.score >= SCORE_MIN {
+                self.reserve = RESERVE_MAX.min(self.reserve + surplus);
+            }
+            (self.score, self.sparse) = (SCORE_MAX.min(self.score + 1), 0);
+        }
+        let sparse = periods - u32::from(surplus.is_some());
+        let covered = sparse.min(self.reserve);
+        self.reserve -= covered;
+        for _ in 0..(sparse - covered).min(SCORE_MAX) {
+            self.sparse = self.sparse.saturating_add(1);
+            self.score = self.score.saturating_sub(self.sparse);
+        }
     }
 
     fn due(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
@@ -200,6 +218,28 @@ mod tests {
         publish(&mut node, 1, 0);
         assert!(ticks(&node), "one empty period may come by chance");
         publish(&mut node, 7, 1);
+        assert!(!ticks(&node));
+    }
+
+    #[test]
+    fn the_ticks_of_a_fleet_outlast_two_seconds_without_a_publish() {
+        let mut node = idle();
+        publish(&mut node, SCORE_MAX, 40);
+        for _ in 0..10 {
+            publish(&mut node, RESERVE_MAX, 0);
+            assert!(ticks(&node));
+            publish(&mut node, 1, 3000);
+        }
+        publish(&mut node, RESERVE_MAX + 8, 0);
+        assert!(!ticks(&node));
+    }
+
+    #[test]
+    fn a_program_that_waits_for_each_answer_gains_no_reserve_before_the_ticks_begin() {
+        let mut node = idle();
+        publish(&mut node, SCORE_MIN, 40);
+        assert!(ticks(&node));
+        publish(&mut node, 1, 1);
         assert!(!ticks(&node));
     }
 
