@@ -1,6 +1,5 @@
 //! A node in this process, while the thread of its clients does nothing else.
 
-use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -72,8 +71,8 @@ fn a_node_is_overloaded_while_many_clients_wait_for_its_threads() {
         problems.any(|one| one.code == "overloaded" && one.reason.contains("its processors"))
     };
     assert!(becomes_true(TIMEOUT, is_reported));
-    let listeners_refuse = &node.server.node.shards.have_full_queues;
-    assert!(!listeners_refuse.load(Ordering::Relaxed));
+    let listeners_refuse = node.server.node.shards.full_queue_wait().is_some();
+    assert!(!listeners_refuse);
     let settings = log::Settings {
         offline_after_silence_ms: Some(60_000),
         ..Default::default()

@@ -528,8 +528,8 @@ pub struct Shards {
     pub has_own_sinks: AtomicBool,
     /// The runtime that serves the clients. A simulation has none.
     pub client_threads: OnceLock<tokio::runtime::Handle>,
-    /// Whether commands have waited long for room in a queue during the last second.
-    pub have_full_queues: AtomicBool,
+    /// See [`Shards::full_queue_wait`].
+    full_queue_wait: Mutex<Option<Duration>>,
     overloads: Mutex<absence_delay::Overloads>,
     /// Whether all members are ready for log format 7.
     pub have_format_7: AtomicBool,
@@ -553,7 +553,7 @@ impl Shards {
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
             client_threads: OnceLock::new(),
-            have_full_queues: AtomicBool::new(false),
+            full_queue_wait: Mutex::default(),
             overloads: Mutex::default(),
             have_format_7: AtomicBool::new(false),
             questions,

@@ -7,7 +7,6 @@
 //! alerts for silent devices.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_base::problems::Problems;
@@ -41,6 +40,14 @@ struct LongestWait<'a> {
     leader: Option<NodeId>,
 }
 
+impl Shards {
+    /// The longest wait for room in a queue during the last second, if that is an overload.
+    #[must_use]
+    pub fn full_queue_wait(&self) -> Option<Duration> {
+        *self.full_queue_wait.lock()
+    }
+}
+
 /// Measures the waits of commands for ever.
 pub async fn run(shards: Arc<Shards>, problems: Problems) {
     let (mut streak, mut was_overloaded) = (0_u8, false);
@@ -55,7 +62,7 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
         let longest = waits.max_by_key(|wait| wait.time);
         let longest = longest.filter(|wait| wait.time >= QUEUE_LATENCY_MAX);
         // Busy threads slow a listener down by themselves, so it need not refuse clients for them.
-        (shards.have_full_queues).store(longest.is_some(), Ordering::Relaxed);
+        *shards.full_queue_wait.lock() = longest.as_ref().map(|wait| wait.time);
         let is_overloaded = longest.is_some() || clients_wait_for_threads(&shards).await;
         if is_overloaded != std::mem::replace(&mut was_overloaded, is_overloaded) {
             streak = 0;

@@ -16,8 +16,12 @@ use super::LimitReached;
 
 /// Connections that the kernel queues until they are accepted.
 pub(super) const BACKLOG: u32 = 4096;
-/// Pause after each new connection while the node is overloaded.
-const OVERLOAD_ACCEPT_DELAY: Duration = Duration::from_millis(10);
+/// New connections that an overloaded node accepts in the time for which its publishes wait. A
+/// fixed rate would take more than a slow machine has left, so its connected clients would fall
+/// further and further behind.
+const ACCEPTS_PER_WAIT: u32 = 25;
+/// Longest pause after a new connection: a consumer or an operator must get in, too.
+const ACCEPT_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Longest wait in the queue of an overloaded node. Clients give up after 10 s or more, and the
 /// backlog of a failover is gone sooner.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,12 +67,16 @@ impl AcceptQueue {
 }
 
 /// Lets the clients that are connected go first. Further sockets wait in the kernel, where they
-/// cost nothing.
-pub(super) async fn give_way(is_overloaded: bool) {
-    match is_overloaded {
-        true => tokio::time::sleep(OVERLOAD_ACCEPT_DELAY).await,
-        false => tokio::task::yield_now().await,
+/// cost nothing. `publish_wait` is the wait of the publishes on an overloaded node.
+pub(super) async fn give_way(publish_wait: Option<Duration>) {
+    match publish_wait {
+        Some(wait) => tokio::time::sleep(accept_delay(wait)).await,
+        None => tokio::task::yield_now().await,
     }
+}
+
+fn accept_delay(publish_wait: Duration) -> Duration {
+    ACCEPT_DELAY_MAX.min(publish_wait / ACCEPTS_PER_WAIT)
 }
 
 #[cfg(test)]
@@ -86,6 +94,12 @@ mod tests {
         assert_eq!(queue.admit(false, late), Ok(()));
         let refused = (0..2 * BACKLOG).take_while(|_| queue.admit(true, late).is_err());
         assert_eq!(refused.count(), BACKLOG as usize);
+    }
+
+    #[test]
+    fn the_longer_publishes_wait_the_fewer_connections_are_accepted() {
+        let delay_ms = |wait_ms| accept_delay(Duration::from_millis(wait_ms)).as_millis();
+        assert_eq!([250, 1000, 60_000].map(delay_ms), [10, 40, 100]);
     }
 
     #[tokio::test]

@@ -19,7 +19,6 @@ mod shortage;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use accept_queue::{AcceptQueue, BACKLOG, give_way};
@@ -209,8 +208,8 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
         };
         spare.renew();
         let since = Instant::now();
-        let is_overloaded = (acceptor.broker.shards.have_full_queues).load(Ordering::Relaxed);
-        let slot = queue.admit(is_overloaded, since).and_then(|()| {
+        let publish_wait = acceptor.broker.shards.full_queue_wait();
+        let slot = queue.admit(publish_wait.is_some(), since).and_then(|()| {
             let mut slot = acceptor.shared_limits.slots.take()?;
             if !acceptor.proxy_protocol {
                 slot.assign(address.ip(), since)?;
@@ -239,7 +238,7 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
             since,
         };
         tokio::spawn(receive(accepted, acceptor.clone()));
-        give_way(is_overloaded).await;
+        give_way(publish_wait).await;
     }
 }
 

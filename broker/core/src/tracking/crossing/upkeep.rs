@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -97,7 +96,7 @@ impl Tracking {
     /// each move looks like one for a late fix.
     fn may_await_fixes(&self, device: &str) -> bool {
         // Fixes that wait for room in a queue are noted nowhere.
-        self.shards.have_full_queues.load(Ordering::Relaxed)
+        self.shards.full_queue_wait().is_some()
             || (self.shards.iter()).any(|shard| shard.has_fixes_under_way(device))
             || self.redirects.has(device)
     }
