@@ -10,6 +10,7 @@ mod jobs;
 mod leaders;
 mod lost_home;
 mod operators;
+mod order;
 mod outages;
 mod redelivery;
 mod rules;

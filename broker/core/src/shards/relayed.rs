@@ -15,6 +15,8 @@ use crate::session::MessageSource;
 
 /// Maximum number of messages that wait. Above it, the oldest one is delivered.
 const WAITING_MAX: usize = 10_000;
+/// The same for their size.
+const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The messages of one shard that wait. They are delivered under the lock, to keep their order.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ struct RelayedQueue {
     delivered: Option<Offset>,
     /// Each message with the offset that it waits for, and the end of its wait.
     waiting: VecDeque<(Offset, Instant, RoutedMessage, MessageSource)>,
+    /// The size of the waiting messages.
+    bytes: usize,
     has_timer: bool,
 }
 
@@ -34,9 +38,11 @@ impl RelayedQueue {
         while let Some((behind, until, message, source)) = self.waiting.front()
             && (*behind <= self.delivered.unwrap_or(Offset(0))
                 || now.is_some_and(|now| now >= *until)
-                || self.waiting.len() > WAITING_MAX)
+                || self.waiting.len() > WAITING_MAX
+                || self.bytes > WAITING_BYTES_MAX)
         {
             deliver(message, *source);
+            self.bytes -= message.bytes();
             self.waiting.pop_front();
         }
     }
@@ -52,6 +58,7 @@ impl RelayedFixes {
         deliver: impl Fn(&RoutedMessage, MessageSource),
     ) -> Option<Instant> {
         let mut queue = self.0.lock();
+        queue.bytes += message.bytes();
         queue
             .waiting
             .push_back((behind, now + timeout, message, source));
@@ -130,5 +137,21 @@ mod tests {
         assert_eq!(*delivered.borrow(), "ab");
         assert_eq!(fixes.expire(later + WAIT_TIMEOUT, deliver), None);
         assert_eq!(*delivered.borrow(), "abcd");
+    }
+
+    #[test]
+    fn the_oldest_message_is_delivered_when_those_that_wait_are_too_large() {
+        let (fixes, wait) = (RelayedFixes::default(), (Instant::now(), WAIT_TIMEOUT));
+        let delivered = RefCell::new(String::new());
+        let deliver = |it: &RoutedMessage, _: MessageSource| {
+            delivered.borrow_mut().push_str(it.topic.as_str())
+        };
+        let payload = bytes::Bytes::from(vec![0; WAITING_BYTES_MAX / 3]);
+        for topic in ["a", "b", "c", "d"] {
+            let mut large = fix(topic, 1);
+            large.0.payload = payload.clone();
+            fixes.add(large, wait, deliver);
+        }
+        assert_eq!(*delivered.borrow(), "ab");
     }
 }

@@ -14,10 +14,9 @@ use crate::router::RoutedMessage;
 use crate::session::MessageSource;
 use crate::shards::{EventSelection, Shard};
 
-/// Longest wait of a message for the replica. One that lags further delivers it out of order.
-const REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
-/// The same without a replica: enough to notice the loss of a source, and to ask another one.
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest wait of a message for the events before it: enough to elect a leader, or to notice the
+/// loss of a source and to ask another one.
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Tracking {
     /// Delivers a message that is in no log. If it has fixes that the leader has suppressed, they
@@ -68,15 +67,17 @@ impl Tracking {
     /// Delivers a message when the events of `shard` below `behind` are delivered.
     fn relay(&self, shard: &Shard, message: RoutedMessage, source: MessageSource, behind: Offset) {
         let deliver = |message: &RoutedMessage, source| self.dispatch.relayed(message, source);
-        let timeout = if shard.has_replica() {
-            REPLICA_TIMEOUT
-        } else {
+        if !shard.has_replica() {
             let level = message.topic.levels().next().unwrap_or_default();
             if !shard.may_follow(EventSelection::messages_below(level)) {
                 return deliver(&message, source);
             }
             shard.expect_events(behind);
-            SOURCE_TIMEOUT
+        }
+        // A replica without a majority learns of no further event, and QoS 0 goes on without it.
+        let timeout = match shard.has_replica() && shard.is_down() {
+            true => Duration::ZERO,
+            false => EVENTS_TIMEOUT,
         };
         let wait = (runtime::now(), timeout);
         let Some(first) = shard.relayed.add((message, source, behind), wait, deliver) else {
