@@ -211,6 +211,25 @@ fn clients_of_other_shards_do_not_notice_a_shard_without_a_majority() {
 }
 
 #[test]
+fn a_pause_of_the_last_replica_does_not_make_its_devices_new_ones() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let (lost, crashed) = OUTAGES[1];
+    let run = OutageRun::start(&sim, Layout::with_shares(&[HEALTHY, lost]));
+    assert!(run.send(1, lost, "rover"));
+    run.pause();
+    crashed.iter().for_each(|id| run.cluster.crash(*id));
+    run.pause();
+    // Longer than the wait for an answer, and too short for the node to count as lost.
+    sim.stop(2, sim.now() + 2400 * MS);
+    sim.run_until(sim.now() + 1500 * MS, || false);
+    assert!(!run.send(1, HEALTHY, "rover"));
+    run.pause();
+    run.assert_serves(1, lost);
+    run.cluster.end();
+}
+
+#[test]
 fn a_slow_cluster_takes_a_job_and_sends_its_command() {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);

@@ -13,6 +13,7 @@ use meridian_proto::cluster::v1;
 use super::progress::AskProgress;
 use super::remote::ShardOutage;
 use super::{Respondent, Shard};
+use crate::call::CallError;
 
 /// Maximum wait for a node that may have a replica.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -57,12 +58,15 @@ impl Shard {
         let (query, any_age) = (v1::ReplicaProgressQuery {}, (Respondent::Replica, 0));
         let mut asked = Vec::new();
         for node in others {
-            asked.push(self.ask_within::<AskProgress>(*node, &query, any_age, ANSWER_TIMEOUT));
+            asked.push(self.call_with::<AskProgress>(*node, &query, any_age, ANSWER_TIMEOUT));
         }
         let (mut survivors, mut sources) = (Vec::new(), Vec::new());
         for (node, answer) in others.iter().zip(join_all(asked).await) {
+            // A node that is only slow may have the last replica, and its devices are not new.
+            if !matches!(answer, Err(CallError::Refused(_))) {
+                survivors.push(*node);
+            }
             let Ok(progress) = answer else { continue };
-            survivors.push(*node);
             // A replica without a leader never gets the entries that this node has shown.
             if progress.applied_index >= self.acknowledged_index()
                 && progress.next_offset >= self.known_end().0

@@ -17,6 +17,7 @@ use parking_lot::RwLock;
 use prost::Message;
 
 use super::{Shard, Shards};
+use crate::call::CallError;
 
 /// Maximum wait of a replica for the entries that a question needs.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(800);
@@ -201,9 +202,21 @@ impl Shard {
         &self,
         node: NodeId,
         query: &Q::Query,
-        (respondent, at_least): (Respondent, u64),
+        demands: (Respondent, u64),
         timeout: Duration,
     ) -> Result<Q::Answer, String> {
+        let answer = self.call_with::<Q>(node, query, demands, timeout).await;
+        answer.map_err(|error| format!("node {node}: {error}"))
+    }
+
+    /// The same for a caller that must tell a refusal from silence.
+    pub(super) async fn call_with<Q: Question>(
+        &self,
+        node: NodeId,
+        query: &Q::Query,
+        (respondent, at_least): (Respondent, u64),
+        timeout: Duration,
+    ) -> Result<Q::Answer, CallError> {
         let ask = v1::Ask {
             shard: self.name.clone(),
             question: Q::NAME.to_owned(),
@@ -212,14 +225,9 @@ impl Shard {
             at_least,
         };
         metrics::counter!("meridian_shard_questions_total", "question" => Q::NAME).increment(1);
-        let answer = match self.leader.call(node, ask, timeout).await {
-            Ok(answer) => Q::Answer::decode(answer).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
-        answer.map_err(|reason| {
-            self.remote.avoid(node);
-            format!("node {node}: {reason}")
-        })
+        let decode = |answer| Q::Answer::decode(answer).map_err(|_| CallError::Unexpected);
+        let answer = self.leader.call(node, ask, timeout).await.and_then(decode);
+        answer.inspect_err(|_| self.remote.avoid(node))
     }
 
     /// Waits until the replica of this node is as new as a question needs it.

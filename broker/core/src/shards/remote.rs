@@ -116,7 +116,7 @@ impl Remote {
         (self.outage.lock().as_ref()).is_some_and(|outage| outage.is_missing)
     }
 
-    /// The other nodes whose replicas answer; `None` unless the shard is down.
+    /// The other nodes that may still have a replica; `None` unless the shard is down.
     pub(crate) fn survivors(&self) -> Option<Vec<NodeId>> {
         Some(self.outage.lock().as_ref()?.survivors.clone())
     }
