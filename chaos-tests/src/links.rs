@@ -7,7 +7,8 @@
 //! node. Its packets are lost without an error, as with a broken cable.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::{Command, ExitCode};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
 
 use crate::authority::Authority;
 
@@ -16,16 +17,16 @@ const INSIDE: &str = "MERIDIAN_CHAOS_INSIDE";
 /// A hardware address that no interface has (locally administered).
 const NOBODY: &str = "02:00:00:00:ff:ff";
 
-/// Runs this program again in new namespaces, with the same arguments. Returns `None` in that inner
-/// run.
+/// Replaces this process with one in new namespaces, with the same arguments. Returns only in that
+/// inner run.
 ///
 /// # Errors
 /// If the system does not permit it, or a tool is missing.
-pub fn enter() -> Result<Option<ExitCode>, String> {
+pub fn enter() -> Result<(), String> {
     if std::env::var_os(INSIDE).is_some() {
         run("mount", &["-t", "tmpfs", "meridian-chaos", "/run"])?;
         run("ip", &["link", "set", "lo", "up"])?;
-        return Ok(None);
+        return Ok(());
     }
     let mut unshare = Command::new("unshare");
     unshare.args(["--net", "--mount"]);
@@ -33,15 +34,13 @@ pub fn enter() -> Result<Option<ExitCode>, String> {
         unshare.args(["--user", "--map-root-user"]);
     }
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let status = unshare
+    let error = unshare
         .arg("--")
         .arg(program)
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1")
-        .status()
-        .map_err(|error| format!("unshare (of util-linux): {error}"))?;
-    let code = status.code().and_then(|code| u8::try_from(code).ok());
-    Ok(Some(code.map_or(ExitCode::FAILURE, ExitCode::from)))
+        .exec();
+    Err(format!("unshare (of util-linux): {error}"))
 }
 
 /// The bridge, the nodes' namespaces, and the authority for their certificates.

@@ -10,6 +10,7 @@ use clap::Parser;
 use meridian_chaos_tests::campaigns::{Campaign, Options};
 use meridian_chaos_tests::links;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Campaigns against real nodes on this machine.
 #[derive(Debug, Parser)]
@@ -78,21 +79,12 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     raise_open_files_max();
-    if arguments
-        .campaigns
-        .iter()
-        .any(|campaign| campaign.needs_namespaces())
+    let needs_namespaces = |campaign: &Campaign| campaign.needs_namespaces();
+    if arguments.campaigns.iter().any(needs_namespaces)
+        && let Err(why) = links::enter()
     {
-        match links::enter() {
-            Ok(None) => {}
-            Ok(Some(code)) => return code,
-            Err(why) => {
-                println!(
-                    "this system does not allow the campaign to cut links and mount volumes: {why}"
-                );
-                return ExitCode::FAILURE;
-            }
-        }
+        println!("this system does not allow the campaign to cut links and mount volumes: {why}");
+        return ExitCode::FAILURE;
     }
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
@@ -101,21 +93,40 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let mut all_passed = true;
-    for campaign in &arguments.campaigns {
-        match runtime.block_on(run(*campaign, &arguments)) {
-            Ok(passed) => all_passed &= passed,
-            Err(error) => {
-                println!("{error}");
-                all_passed = false;
-            }
+    match runtime.block_on(run_until_signal(&arguments)) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(why) => {
+            println!("{why}");
+            ExitCode::FAILURE
         }
     }
-    if all_passed {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
+}
+
+/// A signal drops the campaign, which ends its nodes and servers. Without a handler, they would
+/// outlive this process.
+async fn run_until_signal(arguments: &Arguments) -> Result<bool, String> {
+    let watch = |kind| signal(kind).map_err(|error| format!("could not watch a signal: {error}"));
+    let mut interrupt = watch(SignalKind::interrupt())?;
+    let mut terminate = watch(SignalKind::terminate())?;
+    let name = tokio::select! {
+        biased;
+        _ = interrupt.recv() => "SIGINT",
+        _ = terminate.recv() => "SIGTERM",
+        all_passed = run_all(arguments) => return Ok(all_passed),
+    };
+    Err(format!(
+        "{name} has ended the campaign, so it has no result"
+    ))
+}
+
+async fn run_all(arguments: &Arguments) -> bool {
+    let mut all_passed = true;
+    for campaign in &arguments.campaigns {
+        let passed = run(*campaign, arguments).await;
+        all_passed &= passed.inspect_err(|error| println!("{error}")) == Ok(true);
     }
+    all_passed
 }
 
 async fn run(campaign: Campaign, arguments: &Arguments) -> Result<bool, String> {

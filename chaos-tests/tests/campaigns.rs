@@ -8,6 +8,9 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Publications a second: few enough for several campaigns at a time on two cores.
 const RATE: &str = "150";
@@ -96,4 +99,34 @@ campaigns! { campaign:
 campaigns! { campaign_in_namespaces:
     partition "partition --rounds 1"
     full_disk "full-disk --rounds 2"
+}
+
+/// The processes that have a file below `folder` among their arguments.
+fn processes_in(folder: &Path) -> usize {
+    let folder = folder.to_str().unwrap();
+    let processes = std::fs::read_dir("/proc").unwrap().flatten();
+    let arguments = processes.flat_map(|it| std::fs::read_to_string(it.path().join("cmdline")));
+    arguments.filter(|all| all.contains(folder)).count()
+}
+
+#[test]
+fn a_signal_ends_a_campaign_together_with_its_nodes() {
+    let program = Path::new(env!("CARGO_BIN_EXE_meridian-chaos"));
+    for signal in [Signal::INT, Signal::TERM] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut campaign = Command::new(program)
+            .args(["kill-leader", "--rounds", "5", "--rate", RATE, "--program"])
+            .arg(program.with_file_name("meridian"))
+            .env("TMPDIR", folder.path())
+            .spawn()
+            .unwrap();
+        while processes_in(folder.path()) == 0 {
+            assert_eq!(campaign.try_wait().unwrap(), None, "it has started no node");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        kill_process(Pid::from_child(&campaign), signal).unwrap();
+        assert_eq!(campaign.wait().unwrap().code(), Some(1));
+        assert_eq!(processes_in(folder.path()), 0);
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
 }
