@@ -1,9 +1,10 @@
-//! The home shard of a session returns while the log of another shard deletes what it has missed.
+//! The home shard of a session returns, and has missed many events of another shard.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use futures::FutureExt as _;
-use meridian_core::limits::DefaultLimit;
+use meridian_core::limits::{DefaultLimit, LimitsConfig};
 use meridian_mqtt::packet::{Packet, PacketId, QoS};
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::cluster::Cluster;
@@ -71,20 +72,17 @@ async fn read(environment: Environment) -> (Vec<u64>, u64) {
     (numbers, lost)
 }
 
-/// Lets the home return while the messages up to `count` are published, or shortly after them.
-fn lose_home(seed: u64, max_queued: Option<u64>, count: u64) {
-    let sim = Sim::new(seed);
-    let _guard = SimRuntime::enter(&sim);
+/// Gives the reader a session in its home, and takes the majority from that shard.
+fn start_without_home(sim: &Arc<Sim>, change: impl FnOnce(&mut LimitsConfig)) -> Environment {
     let layout = Layout::with_shares(&["ams", HOME]).with_sessions_in(&[HOME]);
-    let cluster = Cluster::new(&sim, layout, Plan::Ordinary);
+    let cluster = Cluster::new(sim, layout, Plan::Ordinary);
     cluster.change_limits(|limits| {
-        (limits.max_events, limits.max_inflight) = (1000, DefaultLimit::given(1000));
-        limits.max_queued = max_queued.map_or(limits.max_queued, DefaultLimit::given);
+        limits.max_inflight = DefaultLimit::given(1000);
+        change(limits);
     });
     let environment = failovers::start(&cluster, |_| {});
-    let pause = |time: Nanos| sim.run_until(sim.now() + time, || false);
     let of_reader = environment.clone();
-    call(&sim, CLIENTS, async move {
+    call(sim, CLIENTS, async move {
         let mut client = open(&of_reader, READER_NODE, "reader", 3600).await;
         let filters = [TOPIC, NOTICES].map(String::from);
         assert!(
@@ -93,11 +91,24 @@ fn lose_home(seed: u64, max_queued: Option<u64>, count: u64) {
                 .await
         );
     });
-    pause(SECOND);
+    sim.run_until(sim.now() + SECOND, || false);
     CRASHED.iter().for_each(|id| cluster.crash(*id));
-    pause(8 * SECOND);
+    sim.run_until(sim.now() + 8 * SECOND, || false);
     // The first batch waits for the home. A larger one would fill a short queue.
-    call(&sim, CLIENTS, publish(environment.clone(), 0..1));
+    call(sim, CLIENTS, publish(environment.clone(), 0..1));
+    environment
+}
+
+/// Lets the home return while the messages up to `count` are published, or shortly after them.
+fn lose_home(seed: u64, max_queued: Option<u64>, count: u64) {
+    let sim = Sim::new(seed);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = start_without_home(&sim, |limits| {
+        limits.max_events = 1000;
+        limits.max_queued = max_queued.map_or(limits.max_queued, DefaultLimit::given);
+    });
+    let cluster = Arc::clone(&environment.cluster);
+    let pause = |time: Nanos| sim.run_until(sim.now() + time, || false);
     call(&sim, CLIENTS, publish(environment.clone(), 1..BEYOND_QUOTA));
     let (rest, published) = publish(environment.clone(), BEYOND_QUOTA..count).remote_handle();
     sim.spawn(CLIENTS, rest.boxed());
@@ -124,4 +135,25 @@ fn a_session_gets_each_message_or_a_notice_of_it() {
 fn a_short_queue_gets_messages_that_the_log_still_has() {
     let seeds = seeds("MERIDIAN_LOST_HOME_SEEDS", 6..12, 0..48);
     on_all_cores(seeds, |seed| lose_home(seed, Some(20), BEYOND_QUOTA + 2000));
+}
+
+#[test]
+fn a_slow_home_catches_up_without_its_backlog_being_read_again_and_again() {
+    const BACKLOG: u64 = 30_000;
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = start_without_home(&sim, |_| {});
+    let cluster = Arc::clone(&environment.cluster);
+    call(&sim, CLIENTS, publish(environment.clone(), 1..BACKLOG));
+    for id in CRASHED {
+        cluster.start(id);
+        cluster.disks.slow(id, 300 * MS);
+    }
+    sim.run_until(sim.now() + 20 * SECOND, || false);
+    let events_read = cluster.groups()["ams"].events_read() as u64;
+    assert!(events_read < BACKLOG, "{events_read} events");
+    CRASHED.iter().for_each(|id| cluster.disks.slow(*id, 0));
+    let (numbers, _) = call(&sim, CLIENTS, read(environment));
+    assert_eq!(numbers, Vec::from_iter(0..BACKLOG));
+    cluster.end();
 }

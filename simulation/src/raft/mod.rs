@@ -322,6 +322,15 @@ impl Group {
         events.collect()
     }
 
+    /// The events that all running nodes have read from their stores.
+    #[must_use]
+    pub fn events_read(&self) -> usize {
+        let running = self.running().into_iter();
+        running
+            .map(|(_, replica, _)| replica.store.0.lock().events_read)
+            .sum()
+    }
+
     /// Violations of Raft's guarantees, such as replicas that differ.
     #[must_use]
     pub fn faults(&self) -> Vec<String> {

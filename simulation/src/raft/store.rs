@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 pub(super) struct Store {
     rows: MemoryStore,
     fingerprint: u64,
+    /// The events that were read from it. Each would cost a real node a read of RocksDB.
+    pub(super) events_read: usize,
 }
 
 impl Store {
@@ -114,10 +116,11 @@ impl StateStandIn for Shared {
     }
 
     fn events(&self, from: u64, max: usize) -> Vec<(u64, Bytes)> {
-        let store = self.0.lock();
+        let mut store = self.0.lock();
         let events = store.rows.events.range(from..).take(max);
+        let events = events.map(|(offset, record)| (*offset, Bytes::copy_from_slice(record)));
+        let events = Vec::from_iter(events);
+        store.events_read += events.len();
         events
-            .map(|(offset, record)| (*offset, Bytes::copy_from_slice(record)))
-            .collect()
     }
 }

@@ -148,6 +148,8 @@ struct Handover<'a> {
     source: &'a Shard,
     /// The first event that was not processed yet.
     next: Offset,
+    /// The highest end of a round. `next` is lower while a home catches up.
+    reached: Offset,
     /// The end of the last gap. The events below it count as deleted, even if the log has them.
     skipped_to: Offset,
     homes: BTreeMap<ShardIndex, Home>,
@@ -177,6 +179,7 @@ impl<'a> Handover<'a> {
             dispatch,
             source,
             next: start(shards, &homes, source.tail.head()),
+            reached: Offset(0),
             skipped_to: Offset(0),
             homes,
             busy: BTreeSet::new(),
@@ -323,6 +326,15 @@ impl<'a> Handover<'a> {
         }
     }
 
+    /// Passes the processed events that only busy homes lack. Otherwise each slow step of a home
+    /// that catches up would be followed by a read of its whole backlog, in vain.
+    fn pass_handed_events(&mut self) {
+        let homes = self.homes.iter();
+        let idle = homes.filter(|(home, _)| !self.busy.contains(*home));
+        let lacked = idle.fold(self.reached, |first, (_, at)| first.min(at.handed));
+        self.next = self.next.max(lacked);
+    }
+
     fn awaits_members(&self) -> bool {
         self.dispatch.subscriptions.any_shared()
             && self.source.leading.led_for_ms() < Some(EXCERPTS_TIMEOUT_MS)
@@ -346,6 +358,7 @@ impl<'a> Handover<'a> {
             runtime::sleep(EXCERPT_POLL_INTERVAL).await;
             return true;
         }
+        self.pass_handed_events();
         if let Some(next) = shard.given_up.skip(self.next) {
             (self.next, self.skipped_to) = (next, next);
         }
@@ -378,7 +391,7 @@ impl<'a> Handover<'a> {
             runtime::sleep(Duration::from_millis(1)).await;
             return true;
         };
-        self.next = upto;
+        (self.next, self.reached) = (upto, self.reached.max(upto));
         let mut round = self.transfer_to_idle(items, upto, stop);
         let mut timeout = std::pin::pin!(runtime::sleep(ROUND_TIMEOUT));
         while !round.is_empty() {
