@@ -109,7 +109,7 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
         }
         // Counted in one step, because other callers wait for the count of all earlier publishes.
         of.fixes_ended(&devices);
-        count_max = next_count_max(count_max, runtime::since(begun));
+        count_max = next_count_max(count_max, count, runtime::since(begun));
     }
 }
 
@@ -133,10 +133,11 @@ async fn receive(
     received
 }
 
-/// The limit for the next batch, after one that `took` so long.
-fn next_count_max(count_max: usize, took: Duration) -> usize {
+/// The limit for the next batch, after one of `count` publishes that `took` so long. A small batch
+/// was slow for another cause than its size, and the backlog behind it needs large batches.
+fn next_count_max(count_max: usize, count: usize, took: Duration) -> usize {
     match took {
-        _ if took > BATCH_LATENCY_MAX => BATCH_MIN.max(count_max / 2),
+        _ if took > BATCH_LATENCY_MAX && count > count_max / 2 => BATCH_MIN.max(count_max / 2),
         _ if took < BATCH_LATENCY_MAX / 2 => BATCH_MAX.min(count_max * 2),
         _ => count_max,
     }
@@ -520,6 +521,15 @@ impl Tracking {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn batches_shrink_only_after_a_slow_one_that_was_large() {
+        let (slow, fast) = (2 * BATCH_LATENCY_MAX, BATCH_LATENCY_MAX / 4);
+        assert_eq!(next_count_max(512, 13, slow), 512);
+        assert_eq!(next_count_max(512, 300, slow), 256);
+        assert_eq!(next_count_max(128, 128, slow), 128);
+        assert_eq!(next_count_max(128, 13, fast), 256);
+    }
 
     #[test]
     fn a_device_that_arrives_within_a_batch_keeps_the_moves_of_its_first_fixes() {
