@@ -9,13 +9,15 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// The options of jemalloc. Without its thread, it gives freed memory back to the system only while
 /// the same arena allocates, so a node that has become quiet would keep its peak. Buffers from
 /// 1 MiB on go back at once: a large change is copied on several threads, which do not get the free
-/// pages of each other.
+/// pages of each other. The cache of a thread keeps the small values of a whole log entry, which
+/// it would otherwise return to the arena and fetch again at each batch tick.
 // SAFETY: jemalloc reads this symbol as a pointer to a C string, and defines it only weakly.
 #[allow(unsafe_code, reason = "jemalloc finds its options by this name")]
 #[unsafe(export_name = "malloc_conf")]
 #[used]
-static ALLOCATOR_OPTIONS: &[u8; 75] =
-    b"background_thread:true,max_background_threads:1,oversize_threshold:1048576\0";
+static ALLOCATOR_OPTIONS: &[u8; 155] =
+    b"background_thread:true,max_background_threads:1,oversize_threshold:1048576,\
+    tcache_gc_incr_bytes:4194304,lg_tcache_nslots_mul:3,tcache_nslots_small_max:512\0";
 
 /// Lets jemalloc give back the free pages of all its arenas, for which the number 4096 stands.
 #[cfg(target_os = "linux")]
