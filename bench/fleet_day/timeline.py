@@ -2,9 +2,11 @@
 
 import contextlib
 import dataclasses
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from brokers import cell, print_head, print_row
 
@@ -17,6 +19,8 @@ POLL_S = 0.01
 CHART_COLUMNS, BARS = 80, " ▁▂▃▄▅▆▇█"
 OFFLINE_ALERTS = 'meridian_alerts_total{type="deviceOffline"}'
 OVERLOADED = 'meridian_problems{code="overloaded"}'
+# From so many stolen cores on, the host has a part in the delays of a span.
+STOLEN_CORES_MIN = 0.05
 
 
 @dataclasses.dataclass
@@ -34,6 +38,8 @@ class Span:
     disturbances: int = 0
     # For a whole phase: see `connect_rate`.
     connects_per_s: float = 0
+    # See `stolen_seconds`.
+    stolen_s: float = 0
 
     def rate(self, kind: str) -> float:
         return self.figures.total(kind) / self.seconds
@@ -43,12 +49,22 @@ class Span:
         positions = self.figures.total("puback")
         return self.cpu_s * 1e6 / positions if positions else None
 
+    def steal_remarks(self) -> list[str]:
+        cores = self.stolen_s / self.seconds
+        return [f"{cores:.2f} cores of steal time"] if cores >= STOLEN_CORES_MIN else []
+
+
+def stolen_seconds() -> float:
+    """The time for which the host of this virtual machine has kept its processors waiting."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
+
 
 def joined(spans: list[Span]) -> Span:
     whole = Span(spans[0].name, sum(span.seconds for span in spans),
                  sum(span.cpu_s for span in spans), sum(span.load_cpu_s for span in spans),
                  spans[-1].online, spans[-1].megabytes)
     for span in spans:
+        whole.stolen_s += span.stolen_s
         whole.figures.add(span.figures)
     return whole
 
@@ -71,22 +87,24 @@ class Timeline:
         self.phases: list[tuple[Span, str]] = []
         self.name = ""
         self.begun = time.monotonic()
-        self.last = (self.begun, cluster.usage()[0], load.cpu_seconds())
+        self.last = (self.begun, cluster.usage()[0], load.cpu_seconds(), stolen_seconds())
 
     def sample(self) -> None:
         cpu_s, megabytes = self.cluster.usage()
-        now = (time.monotonic(), cpu_s, self.load.cpu_seconds())
-        seconds, cpu_s, load_cpu_s = (new - old for new, old in zip(now, self.last, strict=True))
+        now = (time.monotonic(), cpu_s, self.load.cpu_seconds(), stolen_seconds())
+        seconds, cpu_s, load_cpu_s, stolen_s = (
+            new - old for new, old in zip(now, self.last, strict=True))
         online, figures = self.load.take()
         self.last = now
-        self.samples.append(Span(self.name, seconds, cpu_s, load_cpu_s, online, megabytes, figures))
+        self.samples.append(Span(self.name, seconds, cpu_s, load_cpu_s, online, megabytes, figures,
+                                 stolen_s=stolen_s))
         if len(self.samples) % PROGRESS_S == 0:
             span = joined(self.samples[-PROGRESS_S:])
             print(f"{now[0] - self.begun:5.0f} s  {self.name}: {online:,} connected, "
                   f"{span.rate('puback'):,.0f} positions/s, "
                   f"PUBACK p99 {cell(span.figures.quantile_ms('puback', 0.99))} ms, "
                   f"{span.cpu_s / span.seconds:.2f} cores, {megabytes:,.0f} MB",
-                  file=sys.stderr, flush=True)
+                  *span.steal_remarks(), sep=", ", file=sys.stderr, flush=True)
             self.cluster.exit_after_panic()
 
     def seconds_to_sample(self) -> float:
@@ -130,6 +148,7 @@ class Timeline:
         span.disturbances = round(sum(counts.values()))
         counts['nodes say "overloaded"'] = self.overloaded_nodes()
         remarks += [f"{count:,.0f} {what}" for what, count in counts.items() if count]
+        remarks += span.steal_remarks()
         for text, count in (self.cluster.warnings() - warnings).items():
             print(f"{'':9}{name}: {count} × {text}", file=sys.stderr)
         self.phases.append((span, "; ".join(remarks)))
