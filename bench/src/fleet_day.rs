@@ -114,7 +114,7 @@ impl Fleet {
 /// Runs the clients until the standard input ends.
 pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
     let fleet = Arc::new(Fleet {
-        tls: Tls::with_identity(&options.tls_ca, options.certificate.as_deref())?
+        tls: Tls::of_fleet(&options.tls_ca, options.certificate.as_deref())?
             .with_delay(Duration::from_millis(options.handshake_ms)),
         tally: Tally::new(&options.record)?,
         options: options.clone(),

@@ -1,11 +1,15 @@
 //! TLS 1.3 to the broker.
 
+mod checked_once;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::Resumption;
+use checked_once::CheckedOnce;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -27,11 +31,16 @@ impl Tls {
     /// Trusts the certificates in `ca`. Each handshake is a full one, as on the first connection of
     /// a device.
     pub(crate) fn new(ca: &Path) -> io::Result<Self> {
-        Self::with_identity(ca, None)
+        Self::checked_by(Self::verifier(ca)?, None)
     }
 
-    /// The same for a client that shows the certificate in `identity`, which also has its key.
-    pub(crate) fn with_identity(ca: &Path, identity: Option<&Path>) -> io::Result<Self> {
+    /// The same for the devices of a fleet, which [save their checks](CheckedOnce). They show the
+    /// certificate in `identity`, which also has its key.
+    pub(crate) fn of_fleet(ca: &Path, identity: Option<&Path>) -> io::Result<Self> {
+        Self::checked_by(Arc::new(CheckedOnce::new(Self::verifier(ca)?)), identity)
+    }
+
+    fn verifier(ca: &Path) -> io::Result<Arc<dyn ServerCertVerifier>> {
         let unusable =
             |error: &dyn std::fmt::Display| io::Error::other(format!("{}: {error}", ca.display()));
         let mut roots = RootCertStore::empty();
@@ -40,10 +49,20 @@ impl Tls {
             roots.add(certificate).map_err(|error| unusable(&error))?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+        Ok(verifier.build().map_err(|error| unusable(&error))?)
+    }
+
+    fn checked_by(
+        verifier: Arc<dyn ServerCertVerifier>,
+        identity: Option<&Path>,
+    ) -> io::Result<Self> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(io::Error::other)?
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let mut config = match identity {
             None => config.with_no_client_auth(),
             Some(file) => {
