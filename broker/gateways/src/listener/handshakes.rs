@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
@@ -66,8 +67,10 @@ impl Handshakes {
     }
 
     async fn wait_for_turn(&self, origin: AddressGroup) -> HandshakeTurn<'_> {
+        // It outlives the pauses, so that the connection keeps its place in the line.
+        let mut freed = pin!(self.freed.notified());
         let contended = loop {
-            let (freed, now) = (self.freed.notified(), Instant::now());
+            let now = Instant::now();
             if self.turns.lock().enter_protected() {
                 break None;
             }
@@ -76,7 +79,7 @@ impl Handshakes {
                 Err(until) => until.max(now + RETRY_DELAY),
             };
             tokio::select! {
-                () = freed => {}
+                () = &mut freed => freed.set(self.freed.notified()),
                 () = tokio::time::sleep_until(until) => {}
             }
         };
@@ -233,6 +236,10 @@ mod tests {
         );
         // These begin in the future, so that they are never old enough to be expelled.
         let _contended = fill(&mut handshakes.turns.lock(), 1, CONTENDED_MAX, far);
+        let set_start = |since| {
+            let mut turns = handshakes.turns.lock();
+            (turns.under_way.values_mut()).for_each(|entry| entry.since = since);
+        };
         let begin = |handshake: BoxFuture<'static, io::Result<()>>| {
             let run = tokio::task::unconstrained(handshakes.run(origin(1), far, handshake));
             let mut run = Box::pin(run);
@@ -243,7 +250,14 @@ mod tests {
         let mut stalled = Vec::from_iter(all.map(|_| begin(pending().boxed())));
         let impatient = handshakes.run(origin(1), Instant::now(), ready(Ok(())));
         assert_eq!(impatient.await.unwrap_err().to_string(), NO_TURN);
-        let [mut older, newer] = [(); 2].map(|()| begin(ready(Ok(())).boxed()));
+        // The older one will try again in vain, which must not make it the newest.
+        let soon = Instant::now() + CONTENDED_TIMEOUT;
+        set_start(soon);
+        let mut older = begin(ready(Ok(())).boxed());
+        set_start(far);
+        let newer = begin(ready(Ok(())).boxed());
+        tokio::time::sleep_until(soon + CONTENDED_TIMEOUT + RETRY_DELAY).await;
+        assert!(older.as_mut().now_or_never().is_none());
         drop(stalled.remove(0));
         assert!(older.as_mut().now_or_never().is_none());
         assert!(matches!(newer.now_or_never(), Some(Ok(()))));
