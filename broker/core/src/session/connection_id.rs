@@ -1,7 +1,7 @@
 //! The ids by which a node tells the connections of its clients apart.
 
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A connection of a client to this node, in this run of the node. Later connections have higher
 /// ids.
@@ -14,12 +14,6 @@ impl ConnectionId {
     #[must_use]
     pub fn get(self) -> u64 {
         self.0.get()
-    }
-
-    /// Lower half of the number. Numbers are consecutive, so two connections of one session do not
-    /// share it by chance.
-    fn lower_half(self) -> u32 {
-        u32::try_from(self.get() & u64::from(u32::MAX)).unwrap_or(0)
     }
 
     /// The connection with this `number`, which is not 0.
@@ -48,26 +42,34 @@ impl ConnectionIds {
 /// connections are not accepted, either.
 #[derive(Debug, Default)]
 pub(super) struct RefusedConnections {
-    /// Lower half of its number, because there is one for each session; 0 for none.
-    newest: AtomicU32,
+    /// Its number; 0 for none.
+    newest: AtomicU64,
 }
 
 impl RefusedConnections {
     /// Adds `connection`. If a newer connection was refused, that one stays recorded.
     pub(super) fn add(&self, connection: ConnectionId) {
-        let newest = |newest| (!is_up_to(connection, newest)).then(|| connection.lower_half());
-        let _before = self
-            .newest
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, newest);
+        self.newest.fetch_max(connection.get(), Ordering::AcqRel);
     }
 
     /// Whether `connection` was refused, or a later one.
     pub(super) fn contains(&self, connection: ConnectionId) -> bool {
-        is_up_to(connection, self.newest.load(Ordering::Acquire))
+        connection.get() <= self.newest.load(Ordering::Acquire)
     }
 }
 
-/// Whether `connection` is the refused connection `newest`, or an earlier one.
-fn is_up_to(connection: ConnectionId, newest: u32) -> bool {
-    newest != 0 && newest.wrapping_sub(connection.lower_half()) < 1 << 31
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_holds_for_earlier_connections_and_for_no_later_one() {
+        let refused = RefusedConnections::default();
+        for number in [7, 3] {
+            refused.add(ConnectionId::numbered(number));
+        }
+        let numbers = [1, 7, 8, 3 << 30, (1 << 32) + 7];
+        let are_refused = numbers.map(|number| refused.contains(ConnectionId::numbered(number)));
+        assert_eq!(are_refused, [true, true, false, false, false]);
+    }
 }
