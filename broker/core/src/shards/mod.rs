@@ -51,6 +51,7 @@ mod retained_counts;
 mod retained_quota;
 mod retained_shares;
 mod retention;
+mod room_waits;
 mod rounds;
 mod selection;
 mod serving_lease;
@@ -415,9 +416,15 @@ impl Shard {
         self.machine.unapplied.time_without_progress()
     }
 
-    /// The longest wait for room in a queue that has ended since the last call.
+    /// The longest wait for room in a queue since the last call.
     fn take_longest_wait(&self) -> Duration {
-        (self.proposals.take_longest_wait()).max(self.fixes.take_longest_wait())
+        let is_stalled = self.machine.unapplied.is_stalled();
+        let longest = |waits: &room_waits::RoomWaits| match is_stalled {
+            // A log that stands still has another problem than its load.
+            true => waits.take_longest_ended(),
+            false => (waits.take_longest_ended()).max(waits.longest_present(runtime::now())),
+        };
+        longest(self.proposals.waits()).max(longest(self.fixes.waits()))
     }
 
     /// Whether many commands wait for the log. The fixes of the leader's own clients then go in

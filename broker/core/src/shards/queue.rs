@@ -15,12 +15,13 @@
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::future::OptionFuture;
 use meridian_base::runtime::{self, Timer};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+
+use super::room_waits::RoomWaits;
 
 /// So many elements wake the receiver in any case, because it has limits for a batch.
 const UNSEEN_MAX: usize = 32;
@@ -33,7 +34,7 @@ pub(crate) struct CommandQueue<T> {
     room: Arc<Semaphore>,
     bytes_max: u32,
     credits: Arc<Semaphore>,
-    longest_wait_ms: AtomicU64,
+    waits: RoomWaits,
     waits_for_tick: fn(&T) -> bool,
     wake: Arc<Notify>,
 }
@@ -74,7 +75,7 @@ pub(crate) fn queue<T>(
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
         credits: Arc::new(Semaphore::new(0)),
-        longest_wait_ms: AtomicU64::new(0),
+        waits: RoomWaits::default(),
         waits_for_tick,
         wake: Arc::clone(&wake),
     };
@@ -128,9 +129,9 @@ impl<T> CommandQueue<T> {
         self.sender.max_capacity() - self.sender.capacity()
     }
 
-    /// The longest wait for room that has ended since the last call.
-    pub(crate) fn take_longest_wait(&self) -> Duration {
-        Duration::from_millis(self.longest_wait_ms.swap(0, Ordering::Relaxed))
+    /// The waits of the senders for room.
+    pub(super) fn waits(&self) -> &RoomWaits {
+        &self.waits
     }
 
     /// Reserves room and credits if there are enough, and no sender waits for them.
@@ -149,15 +150,14 @@ impl<T> CommandQueue<T> {
 
     /// Waits for room and credits, in order of arrival. Returns `None` if the node stops.
     pub(crate) async fn reserve(&self, bytes: usize, credits: u8) -> Option<QueueSlot<'_, T>> {
-        let begun = runtime::now();
+        let wait = self.waits.begin(runtime::now());
         let take = || Arc::clone(&self.credits).acquire_many_owned(credits.into());
         let credits = OptionFuture::from((credits > 0).then(take)).await;
         let credits = credits.transpose().ok()?;
         let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
         let room = room.await.ok()?;
         let slot = self.sender.reserve().await.ok()?;
-        let waited_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX);
-        self.longest_wait_ms.fetch_max(waited_ms, Ordering::Relaxed);
+        wait.succeed(runtime::now());
         Some(QueueSlot {
             queue: self,
             slot,
@@ -270,6 +270,7 @@ impl<T> Deref for Queued<T> {
 mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
+    use std::time::Duration;
 
     use futures::FutureExt as _;
 
