@@ -78,20 +78,26 @@ impl Tracking {
             connection,
             waiter,
         });
-        if let Err(proposal) = shard.try_submit(proposal) {
-            // The caller may stop waiting at any time, for example when its client disconnects. The
-            // admission must learn the outcome all the same.
-            let shards = Arc::clone(&self.shards);
-            let (submitted, has_ended) = oneshot::channel();
-            runtime::spawn(async move {
-                let has_room = shards.get(index).submit_with(proposal).await;
-                // The caller may have stopped waiting.
-                let _gone = submitted.send(has_room);
-            });
-            // Otherwise the outcome of a command that is refused for lack of room could count as
-            // unknown, because both waits have the same limit.
-            let _has_room = has_ended.await;
-        }
+        self.submit_admitted(index, proposal).await;
         outcome(shard, answer).await
+    }
+
+    /// Submits a proposal that the admission counts as under way, for a caller that may stop
+    /// waiting at any time, for example when its client disconnects. The admission must learn the
+    /// outcome all the same.
+    pub(super) async fn submit_admitted(&self, index: ShardIndex, proposal: Box<Proposal>) {
+        let Err(proposal) = self.shards.get(index).try_submit(proposal) else {
+            return;
+        };
+        let shards = Arc::clone(&self.shards);
+        let (submitted, has_ended) = oneshot::channel();
+        runtime::spawn(async move {
+            let has_room = shards.get(index).submit_with(proposal).await;
+            // The caller may have stopped waiting.
+            let _gone = submitted.send(has_room);
+        });
+        // Otherwise the outcome of a command that is refused for lack of room could count as
+        // unknown, because both waits have the same limit.
+        let _has_room = has_ended.await;
     }
 }

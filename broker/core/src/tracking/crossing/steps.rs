@@ -162,7 +162,7 @@ impl Tracking {
                 done,
             },
         };
-        shard.submit_with(Box::new(proposal)).await;
+        self.submit_admitted(shard.index, Box::new(proposal)).await;
         match runtime::timeout(SLOW_COMMAND_TIMEOUT, answer).await {
             Ok(Ok(reply)) => reply.map(|_| shard.group.status().applied_index),
             Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
