@@ -113,6 +113,17 @@ pub enum FixesWaiter {
 
 impl FixesPublish {
     pub fn send_result(self, result: Result<QuietZone, CommandRefusal>) {
+        // The other parts of the message may take longer, and later fixes must not overtake these.
+        if let (
+            Err(_),
+            FixesWaiter::Part {
+                publisher: Some((session, connection)),
+                ..
+            },
+        ) = (&result, &self.waiter)
+        {
+            session.take_no_more_of(*connection);
+        }
         match self.waiter {
             FixesWaiter::None => {}
             FixesWaiter::Reply(sender) | FixesWaiter::Part { done: sender, .. } => {
