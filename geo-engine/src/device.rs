@@ -22,7 +22,7 @@ use crate::movement::{Stop, TimedPoint};
 use crate::overspeed::Overspeed;
 use crate::presence::Presence;
 use crate::received_parts::ReceivedParts;
-use crate::remembered::{self, IDS_MAX, RecentIds};
+use crate::remembered::{IDS_MAX, RecentIds, SentId};
 use crate::suppressed::Suppressed;
 use crate::visit::Visit;
 
@@ -53,8 +53,10 @@ const VERSION_UNPLACED: u8 = 8;
 const VERSION_NOTES: u8 = 9;
 /// A device with a halt or a known motor. Both follow the notes, and precede the other versions.
 const VERSION_TRAVEL: u8 = 10;
-/// A device with a hold, which precedes all other versions.
+/// A device with a hold, which precedes the versions above.
 const VERSION_HOLD: u8 = 11;
+/// A device with long ids. Their upper halves precede all other versions.
+const VERSION_LONG_IDS: u8 = 12;
 
 /// The reason why bytes are no valid device state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -220,7 +222,11 @@ impl TrackedDevice {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         // Enough for most devices: the state is written with each fix.
         let mut writer =
-            ByteWriter::with_capacity(384 + self.notes.len() + 4 * self.recent.ids.len());
+            ByteWriter::with_capacity(384 + self.notes.len() + size_of_val(&*self.recent.ids));
+        if self.recent.has_long_ids() {
+            writer.u8(VERSION_LONG_IDS);
+            self.recent.write_upper_halves(&mut writer);
+        }
         self.write_hold_and_notes(&mut writer);
         self.write_travel(&mut writer);
         if self.has_told() {
@@ -266,7 +272,10 @@ impl TrackedDevice {
         writer.option(self.alarm.as_deref(), ByteWriter::text);
         self.write_visits(&mut writer);
         writer.u8(self.recent.ids.len() as u8);
-        self.recent.ids.iter().for_each(|id| writer.u32(*id));
+        self.recent
+            .ids
+            .iter()
+            .for_each(|id| writer.u32(id.lower_half()));
         self.presence.write(&mut writer);
         writer.finish()
     }
@@ -333,6 +342,17 @@ impl TrackedDevice {
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, StateError> {
+        let Some((&VERSION_LONG_IDS, rest)) = bytes.split_first() else {
+            return Self::from_bytes_with_short_ids(bytes);
+        };
+        let mut reader = ByteReader::new(rest);
+        let halves = reader.bytes().ok_or(StateError::Malformed)?;
+        let mut device = Self::from_bytes_with_short_ids(reader.rest())?;
+        let read = device.recent.read_upper_halves(halves);
+        read.map(|()| device).ok_or(StateError::Malformed)
+    }
+
+    fn from_bytes_with_short_ids(bytes: &[u8]) -> Result<Self, StateError> {
         let Some((&VERSION_HOLD, rest)) = bytes.split_first() else {
             return Self::from_bytes_without_hold(bytes);
         };
@@ -518,7 +538,7 @@ impl TrackedDevice {
             return None;
         }
         for _ in 0..recent {
-            device.recent.ids.push(reader.u32()?);
+            device.recent.ids.push(SentId::short(reader.u32()?));
         }
         device.presence = Presence::read(reader)?;
         reader.is_empty().then_some(device)
@@ -526,8 +546,8 @@ impl TrackedDevice {
 }
 
 /// Identifies a fix with all that it says, while only new positions count.
-fn hash(fix: &Fix) -> u32 {
+fn hash(fix: &Fix) -> SentId {
     let mut writer = ByteWriter::default();
     writer.fix(fix);
-    remembered::fnv1a(writer)
+    SentId::of(writer).storable(false)
 }

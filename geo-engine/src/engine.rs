@@ -128,6 +128,8 @@ pub struct GeoEngine {
     reports_every_exit: bool,
     /// See [`GeoEngine::infer_unseen`].
     infers_unseen: bool,
+    /// See [`GeoEngine::use_long_ids`].
+    uses_long_ids: bool,
 }
 
 impl GeoEngine {
@@ -153,6 +155,7 @@ impl GeoEngine {
             fence_change: None,
             reports_every_exit: false,
             infers_unseen: false,
+            uses_long_ids: false,
         }
     }
 
@@ -347,6 +350,11 @@ impl GeoEngine {
                 None => self.released.get(device).map(Released::to_bytes),
             },
         }
+    }
+
+    /// Whether the engine remembers positions and alarms by [long ids](crate::SentId).
+    pub fn use_long_ids(&mut self, uses: bool) {
+        self.uses_long_ids = uses;
     }
 
     /// Takes the pages of remembered positions that are complete, to be stored.

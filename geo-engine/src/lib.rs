@@ -106,7 +106,7 @@ pub use position_cache::{Area, AreaPage, Located, PositionCache};
 pub use presence::{FixConnection, PresenceRules, PresenceStatus};
 pub use received_parts::PART_FIXES_MAX;
 pub use receiver::is_standing;
-pub use remembered::{IdPage, PAGES_MAX, alarm_id, position_id};
+pub use remembered::{IdPage, PAGE_IDS, PAGES_MAX, SentId, alarm_id, position_id};
 pub use ring::{
     EDGE_PAIRS_MAX, Edge, RING_VERTICES_MAX, Ring, RingError, TooEntangled, first_crossing,
 };

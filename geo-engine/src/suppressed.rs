@@ -1,6 +1,7 @@
 //! Fixes that change nothing, and so have no entry of their own in the log.
 
 use crate::fix::Fix;
+use crate::remembered::SentId;
 
 /// Fixes of a device that were acknowledged without an entry since its last one. Volatile, and only
 /// on the leader.
@@ -14,7 +15,7 @@ pub struct Suppressed {
     pub distance_m: f64,
     /// Ids of the latest of them ([`crate::position_id`]), oldest first. Empty while only new
     /// positions count.
-    pub ids: Vec<u32>,
+    pub ids: Vec<SentId>,
 }
 
 /// Limit of [`Suppressed::ids`]: as many as messages may be in flight.
@@ -26,7 +27,7 @@ impl Suppressed {
         before: Option<&Suppressed>,
         last: Fix,
         step_m: f64,
-        id: Option<u32>,
+        id: Option<SentId>,
     ) -> Self {
         let (count, distance_m) = before.map_or((0, 0.0), |seen| (seen.count, seen.distance_m));
         let ids = before.map_or(&[][..], |seen| &seen.ids);

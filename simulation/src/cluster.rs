@@ -523,6 +523,7 @@ fn settings(replication: usize) -> SharedSettings {
             devices_by_tenant: false,
             infers_unseen: false,
             staggers_blocks: false,
+            uses_long_ids: false,
             driving: None,
         },
         inputs: vec![input("gps/{region}/{device}/position")],

@@ -150,6 +150,7 @@ impl GeoConfig {
             devices_by_tenant: false,
             infers_unseen: false,
             staggers_blocks: false,
+            uses_long_ids: false,
             driving: has_rules.then(|| log::DrivingRules {
                 speed_limit_mps: self.speed_limit,
                 speeding_ms: ms(self.speed_limit_after),

@@ -89,6 +89,29 @@ fn an_sos_reaches_the_dispatcher_whatever_its_place_and_time_are_worth() {
 }
 
 #[test]
+fn an_sos_in_a_long_message_is_raised_though_an_earlier_one_had_the_same_positions() {
+    let broker = Broker::start("");
+    let mut watcher = watch(&broker, "geo/+/+/alert/alarm");
+    let mut tracker = client(&broker, "gateway");
+    let start_s = now_s() - 1_000;
+    let first = json!({"ts": start_s, "lat": 60.17, "lon": 24.94});
+    send(&mut tracker, "truck", &first);
+    let in_garage =
+        |step| json!({"ts": start_s + step, "lat": null, "lon": null, "ignition": true});
+    let mut records = Vec::from_iter((1..=80).map(in_garage));
+    records[60]["alarm"] = "sos".into();
+    let (quiet, calling) = records.split_at(40);
+    for message in [quiet, calling, calling] {
+        send(&mut tracker, "truck", &json!(message));
+    }
+    let alarms = events(&mut watcher, 1);
+    assert!(
+        alarms.len() == 1 && alarms[0]["reason"] == "sos",
+        "{alarms:?}"
+    );
+}
+
+#[test]
 fn messages_without_an_answer_may_be_sent_again_in_any_number() {
     let broker = Broker::start("[limits]\ndevice_rate = \"off\"\npublish_rate = \"off\"\n");
     let mut watcher = watch(&broker, "geo/+/+/position");

@@ -6,6 +6,7 @@
 //! fix of a device is on its way through the log, the device's next fixes go into the log too.
 
 mod messages;
+mod under_way;
 mod watched;
 
 use std::collections::BTreeMap;
@@ -13,10 +14,11 @@ use std::collections::BTreeMap;
 use crate::doubts::{self, FixSequence, Front};
 use ahash::HashMap;
 use meridian_geo_engine::{
-    Coordinate, Fix, RejectReason, Status, Suppressed, Verdict, alarm_id, device_name, position_id,
+    Coordinate, Fix, RejectReason, SentId, Status, Suppressed, Verdict, device_name,
 };
 use messages::Heard;
 use prost::Message as _;
+use under_way::{PendingProposals, ids_of};
 
 use crate::convert::{fix_to_log, suppressed_to_log};
 use crate::log;
@@ -78,9 +80,11 @@ pub struct NewFixes<'a> {
     pub statuses: Vec<Status>,
     /// Ids of earlier positions and alarms of the device that are not in its state any more: see
     /// [`ShardState::ids_in`]. Needed if [`Admission::may_repeat`].
-    pub known: Vec<u32>,
+    pub known: Vec<SentId>,
     /// The publish may have been received before.
     pub resend: bool,
+    /// The publish has an exactly-once id, so a shard applies only one attempt of it.
+    pub is_exactly_once: bool,
     /// The fixes go into the log even if they change nothing.
     pub must_log: bool,
     /// The wall clock, epoch milliseconds.
@@ -118,6 +122,8 @@ pub struct AdmittedFixes {
     pub judged: Vec<Judged>,
     /// The places of the device by the suppressed fixes, for the other nodes.
     pub seen: Vec<Fix>,
+    /// The commands lack positions or alarms that are still under way, and may never be applied.
+    pub relies_on_earlier: bool,
 }
 
 impl AdmittedFixes {
@@ -132,32 +138,8 @@ impl AdmittedFixes {
     }
 }
 
-/// Proposals of a device's fixes that are not yet applied.
-#[derive(Debug, Default)]
-struct PendingProposals {
-    count: u32,
-    /// The last of these fixes.
-    front: Option<Front>,
-    /// The device's outliers after these fixes, if they change them.
-    outliers: Option<Vec<Fix>>,
-    /// Ids of the positions and alarms, oldest first.
-    ids: Vec<u32>,
-    /// Whether these fixes are the first ones of a device that the shard does not know.
-    creates: bool,
-}
-
-/// Limit of [`PendingProposals::ids`]: as many as messages may be in flight.
-const IDS_MAX: usize = 1024;
 /// After so many suppressed fixes, the next one is logged with them.
 const HELD_MAX: usize = 1024;
-
-impl PendingProposals {
-    fn add_ids(&mut self, ids: impl Iterator<Item = u32>) {
-        self.ids.extend(ids);
-        let excess = self.ids.len().saturating_sub(IDS_MAX);
-        self.ids.drain(..excess);
-    }
-}
 
 /// The leader's state beyond the log. Devices are named by their keys.
 #[derive(Debug, Default)]
@@ -192,19 +174,30 @@ impl Admission {
             judged: arrival.check(state, before, later_ms),
             ..AdmittedFixes::default()
         };
-        let under_way = self.under_way.get(device).map_or(&[][..], |sent| &sent.ids);
-        let (repeated, has_repeated) = arrival.drop_repeated(state, under_way);
+        let under_way = self.under_way.get(device);
+        // The only attempt that counts must be complete.
+        let older = under_way.filter(|_| !arrival.is_exactly_once);
+        let older = older.map_or(&[][..], PendingProposals::older_ids);
+        let (repeated, has_repeated) = arrival.drop_repeated(state, older);
         admitted.judged.extend(repeated);
-        let (heard, has_heard) = arrival.take_news(state, under_way);
+        let (mut heard, has_heard) = arrival.take_statuses(state, before, older);
+        let is_news = |heard: &Heard| state.is_news(device, &heard.status, arrival.now_ms);
+        // Before format 7, `apply` takes each status that it gets, and after all fixes.
+        heard.retain(|heard| state.settings().infers_unseen || is_news(heard));
+        // After one change, the state no longer tells what the other records change.
+        let tells_news = heard.iter().any(is_news);
+        let may_change = tells_news
+            || under_way.is_some()
+            || arrival.must_log && !heard.is_empty() && state.last_fix(device).is_some();
         // The answer to a repeated message must wait until the first one is applied.
-        let has_to_wait = has_repeated || has_heard;
+        admitted.relies_on_earlier = has_repeated || has_heard;
         let fixes = std::mem::take(&mut arrival.fixes);
         let may_judge = self.may_judge(state, device, &fixes);
         let mut front = before;
         let known = || self.outliers(state, device);
         let (mut parts, logged) = doubts::part(state.engine(), &mut front, fixes, known);
         let has_outliers = logged.as_ref().is_some_and(|logged| !logged.is_empty());
-        let judges_alone = !arrival.must_log && !has_outliers && may_judge;
+        let judges_alone = !arrival.must_log && !has_outliers && !tells_news && may_judge;
         if let ([part], true) = (&mut parts[..], judges_alone)
             && part.begins_at.is_none()
         {
@@ -214,48 +207,51 @@ impl Admission {
             admitted.judged.extend(judged);
         }
         parts.retain(|part| !part.fixes.is_empty());
+        if parts.is_empty() && !may_change {
+            heard.clear();
+        }
         let has_news = front != before;
         // A command without fixes tells that the device is back.
         let is_back = !has_news && state.is_in_doubt(device);
-        if parts.is_empty() && (is_back || has_to_wait || !heard.is_empty()) {
+        if parts.is_empty() && (is_back || admitted.relies_on_earlier || !heard.is_empty()) {
             parts.push(FixSequence::default());
         }
-        let sign = if has_news || !parts.is_empty() {
-            None
-        } else {
-            self.sign_of_life(state, device)
-        };
-        // Most fixes of a device that stands still need no command.
-        let moves = match parts.is_empty() {
-            true => Some(0),
-            false => state.residence(device).moves(),
-        };
-        admitted.commands.reserve_exact(parts.len());
-        for part in parts {
-            let pending = part.pending(self.pending.remove(device));
-            let pending = pending.map(|pending| self.with_held(device, &pending));
-            let under_way = self.set_out(device, front, logged.clone());
-            under_way.add_ids(part.fixes.iter().flat_map(ids_of));
-            under_way.creates |= moves.is_none() && !state.is_sealed(region, device);
-            let command = arrival.command(&part.fixes, pending, moves.unwrap_or_default());
-            admitted.commands.push(command);
-        }
-        if let Some(sign) = sign {
+        if !has_news
+            && parts.is_empty()
+            && let Some(sign) = self.sign_of_life(state, device)
+        {
             self.pending.insert(device.to_owned(), sign);
         }
+        let ids = ids_of(&parts, &heard);
+        admitted.commands = self.commands(state, &arrival, parts, (front, &logged));
         if let Some(last) = admitted.commands.last_mut() {
-            self.add_statuses(device, &heard, last);
+            last.statuses = heard.iter().map(Heard::to_log).collect();
+            self.note_under_way(device, ids, admitted.relies_on_earlier);
             // The last command contains the last outlier, or the fix that ends them.
             last.outliers = logged.iter().flatten().map(fix_to_log).collect();
         }
         admitted
     }
 
-    fn add_statuses(&mut self, device: &str, heard: &[Heard], command: &mut log::Fixes) {
-        command.statuses = heard.iter().map(Heard::to_log).collect();
-        if let Some(under_way) = self.under_way.get_mut(device) {
-            under_way.add_ids(heard.iter().filter_map(|heard| heard.id));
-        }
+    /// The commands for these parts, which are then under way. `front` and `outliers` are those
+    /// after them.
+    fn commands(
+        &mut self,
+        state: &ShardState,
+        arrival: &NewFixes<'_>,
+        parts: Vec<FixSequence>,
+        (front, outliers): (Option<Front>, &Option<Vec<Fix>>),
+    ) -> Vec<log::Fixes> {
+        let NewFixes { device, region, .. } = *arrival;
+        let command = |part: FixSequence| {
+            let moves = state.residence(device).moves();
+            let pending = part.pending(self.pending.remove(device));
+            let pending = pending.map(|pending| self.with_held(device, &pending));
+            let under_way = self.set_out(device, front, outliers.clone());
+            under_way.creates |= moves.is_none() && !state.is_sealed(region, device);
+            arrival.command(&part.fixes, pending, moves.unwrap_or_default())
+        };
+        parts.into_iter().map(command).collect()
     }
 
     /// Whether a fix with this time may get the time of its arrival at `now_ms` instead.
@@ -362,46 +358,12 @@ impl Admission {
         })
     }
 
-    fn set_out(
-        &mut self,
-        device: &str,
-        front: Option<Front>,
-        outliers: Option<Vec<Fix>>,
-    ) -> &mut PendingProposals {
-        let under_way = self.under_way.entry(device.to_owned()).or_default();
-        under_way.count += 1;
-        under_way.front = front.or(under_way.front);
-        under_way.outliers = outliers.or(under_way.outliers.take());
-        under_way
-    }
-
     /// Deletes the suppressed fixes after a change of leader. The old and the new leader do not
     /// know each other's.
     pub fn forget_pending(&mut self) {
         self.pending.clear();
         self.held.clear();
         self.watched.clear();
-    }
-
-    /// Whether a proposal of fixes of `device` is not yet applied.
-    pub fn is_under_way(&self, device: &str) -> bool {
-        self.under_way.contains_key(device)
-    }
-
-    /// Whether a proposal that is not yet applied has the first fixes of `device`.
-    #[must_use]
-    pub fn is_creating(&self, device: &str) -> bool {
-        self.under_way.get(device).is_some_and(|sent| sent.creates)
-    }
-
-    /// Ends a proposal of [`Admission::admit`], which was applied or never will be.
-    pub fn settled(&mut self, device: &str) {
-        if let Some(under_way) = self.under_way.get_mut(device) {
-            under_way.count -= 1;
-            if under_way.count == 0 {
-                self.under_way.remove(device);
-            }
-        }
     }
 
     /// Takes the suppressed fixes of a device that another shard takes over. The caller must call
@@ -434,12 +396,6 @@ impl Admission {
         }
         (!devices.is_empty()).then_some(log::LastSeen { devices })
     }
-}
-
-/// The ids of what a fix says: its position, and its alarm.
-fn ids_of(fix: &Fix) -> impl Iterator<Item = u32> {
-    let alarm = fix.alarm.as_deref().map(|alarm| alarm_id(fix.ts_ms, alarm));
-    std::iter::once(position_id(fix)).chain(alarm)
 }
 
 /// The correct time of a fix from a receiver that has lost 1,024 weeks; `None` for any other fix.

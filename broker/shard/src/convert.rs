@@ -1,7 +1,7 @@
 //! Conversions between the types of the other crates and the records of the log.
 
 use bytes::Bytes;
-use meridian_geo_engine::{Coordinate, Fix, Status, Suppressed};
+use meridian_geo_engine::{Coordinate, Fix, SentId, Status, Suppressed};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -92,21 +92,29 @@ pub fn properties_from_message(message: &log::Message) -> PublishProperties {
 }
 
 pub(crate) fn suppressed_to_log(suppressed: &Suppressed) -> log::Suppressed {
+    let all = suppressed.ids.iter();
+    let (ids, long_ids) = match all.clone().any(|id| id.is_long()) {
+        true => (Vec::new(), all.map(|id| id.0).collect()),
+        false => (all.map(|id| id.lower_half()).collect(), Vec::new()),
+    };
     log::Suppressed {
         count: suppressed.count,
         last: Some(fix_to_log(&suppressed.last)),
         distance_m: suppressed.distance_m,
-        ids: suppressed.ids.clone(),
+        ids,
+        long_ids,
         held: Vec::new(),
     }
 }
 
 pub(crate) fn suppressed_from_log(suppressed: &log::Suppressed) -> Option<Suppressed> {
+    let short = suppressed.ids.iter().copied().map(SentId::short);
+    let long = suppressed.long_ids.iter().copied().map(SentId);
     Some(Suppressed {
         count: suppressed.count,
         last: fix_from_log(suppressed.last.as_ref()?)?,
         distance_m: suppressed.distance_m,
-        ids: suppressed.ids.clone(),
+        ids: short.chain(long).collect(),
     })
 }
 
@@ -119,7 +127,13 @@ pub fn status_to_log(status: &Status) -> log::Status {
         ignition: status.ignition,
         alarm: status.alarm.clone(),
         id: None,
+        long_id: None,
     }
+}
+
+/// The id of the alarm in a log record.
+pub(crate) fn alarm_id_from_log(status: &log::Status) -> Option<SentId> {
+    status.long_id.map(SentId).or(status.id.map(SentId::short))
 }
 
 /// Converts a log record to a status.

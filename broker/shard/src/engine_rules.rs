@@ -10,6 +10,7 @@ pub(crate) fn judging_engine(settings: &log::Settings) -> GeoEngine {
     engine.set_driving_rules(driving_rules(settings));
     engine.count_every_message(stop_rules(settings));
     engine.infer_unseen(settings.infers_unseen);
+    engine.use_long_ids(settings.uses_long_ids);
     engine
 }
 

@@ -81,6 +81,7 @@ impl Shard {
                 statuses: Vec::new(),
                 known: Vec::new(),
                 resend: false,
+                is_exactly_once: false,
                 must_log: false,
                 now_ms: START_MS + 1_000_000,
                 max_future_ms: 120_000,

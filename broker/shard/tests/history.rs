@@ -71,6 +71,7 @@ impl Fleet {
             history,
             infers_unseen: true,
             staggers_blocks: true,
+            uses_long_ids: true,
             ..*self.shards[0].state.settings()
         };
         for at in 0..2 {
@@ -169,6 +170,7 @@ impl Fleet {
             statuses: Vec::new(),
             known,
             resend: false,
+            is_exactly_once: false,
             must_log: false,
             now_ms: self.now_ms,
             max_future_ms: 120_000,

@@ -3,9 +3,14 @@
 use meridian_geo_engine::{Coordinate, Fix, Status, StopRules};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self, event};
-use meridian_shard::{Admission, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState};
+use meridian_shard::{
+    Admission, AdmittedFixes, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState,
+};
 
 use crate::support::{START_MS, events_of};
+
+mod repetitions;
+mod statements;
 
 struct Shard {
     state: ShardState,
@@ -17,6 +22,10 @@ struct Shard {
 
 impl Shard {
     fn new() -> Self {
+        Shard::of_format(7)
+    }
+
+    fn of_format(log_format: u32) -> Self {
         let store = MemoryStore::default();
         let mut shard = Shard {
             state: ShardState::restore("hel", FenceCatalog::default(), &store),
@@ -27,6 +36,12 @@ impl Shard {
         let stops = StopRules::default();
         let settings = log::Settings {
             max_future_ms: i64::MAX,
+            uses_long_ids: log_format >= 7,
+            infers_unseen: log_format >= 7,
+            driving: Some(log::DrivingRules {
+                ignition: true,
+                ..Default::default()
+            }),
             offline_after_leaving_ms: Some(30_000),
             stops: Some(log::StopRules {
                 radius_m: stops.radius_m,
@@ -51,6 +66,13 @@ impl Shard {
         fixes: Vec<Fix>,
         statuses: Vec<Status>,
     ) -> (Vec<event::Body>, Vec<FixVerdict>) {
+        let admitted = self.admit(after_s, fixes, statuses);
+        let events = self.settle(after_s, admitted.commands);
+        let verdicts = admitted.judged.iter().map(|judged| judged.verdict);
+        (events, verdicts.collect())
+    }
+
+    fn admit(&mut self, after_s: i64, fixes: Vec<Fix>, statuses: Vec<Status>) -> AdmittedFixes {
         let known = match self.admission.may_repeat(&self.state, "t", &fixes) {
             true => ShardState::ids_in(&self.store, "t"),
             false => Vec::new(),
@@ -62,19 +84,22 @@ impl Shard {
             statuses,
             known,
             resend: false,
+            is_exactly_once: false,
             must_log: false,
             now_ms: START_MS + 1000 * after_s,
             max_future_ms: 120_000,
         };
-        let admitted = self.admission.admit(&mut self.state, arrival);
+        self.admission.admit(&mut self.state, arrival)
+    }
+
+    fn settle(&mut self, after_s: i64, commands: Vec<log::Fixes>) -> Vec<event::Body> {
         let mut events = Vec::new();
-        for fixes in admitted.commands {
+        for fixes in commands {
             self.entries += 1;
             events.extend(self.apply(after_s, Body::Fixes(fixes)));
             self.admission.settled("t");
         }
-        let verdicts = admitted.judged.iter().map(|judged| judged.verdict);
-        (events, verdicts.collect())
+        events
     }
 
     fn send_fix(&mut self, after_s: i64, fix: Fix) -> Vec<event::Body> {
@@ -128,19 +153,20 @@ fn an_alarm_with_an_impossible_time_is_raised_at_the_last_place() {
             200,
         ),
     ] {
-        let mut shard = Shard::new();
-        shard.send_fix(100, fix(100, 500.0));
-        let events = shard.send_fix(200, sos(message.clone()));
-        assert_eq!(
-            alarms(&events),
-            [("sos".to_owned(), ts_s, Some(place))],
-            "{name}"
-        );
-        assert_eq!(
-            alarms(&shard.send_fix(201, sos(message))),
-            [],
-            "{name}, sent again"
-        );
+        for mut shard in [6, 7].map(Shard::of_format) {
+            shard.send_fix(100, fix(100, 500.0));
+            let events = shard.send_fix(200, sos(message.clone()));
+            assert_eq!(
+                alarms(&events),
+                [("sos".to_owned(), ts_s, Some(place))],
+                "{name}"
+            );
+            assert_eq!(
+                alarms(&shard.send_fix(201, sos(message.clone()))),
+                [],
+                "{name}, sent again"
+            );
+        }
     }
 }
 
@@ -161,11 +187,11 @@ fn an_alarm_of_a_device_without_any_position_is_raised_once() {
 
 #[test]
 fn repeated_positions_change_nothing_however_many_there_are() {
-    for per_message in [1, 30, 900] {
+    for (per_message, log_format) in [(1, 7), (30, 7), (900, 7), (30, 6)] {
         let fixes: Vec<Fix> = (0..900)
             .map(|step| fix(step * 5, 60.0 * step as f64))
             .collect();
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(log_format);
         let mut count = 0;
         for message in fixes.chunks(per_message) {
             count += shard.send(4500, message.to_vec(), Vec::new()).0.len();

@@ -93,6 +93,7 @@ impl Shard {
             statuses: Vec::new(),
             known: Vec::new(),
             resend: false,
+            is_exactly_once: false,
             must_log,
             now_ms: START_MS + 1000 * after_s,
             max_future_ms: 1000,
@@ -200,6 +201,7 @@ fn a_suppressed_fix_counts_as_activity_of_the_device() {
             }),
             distance_m: 0.0,
             ids: Vec::new(),
+            long_ids: Vec::new(),
         }),
     };
     let seen = log::LastSeen {

@@ -82,17 +82,24 @@ impl TrackedDevice {
         self.alarm.as_deref() == Some(alarm) && ts_ms >= self.told.alarm_ms - ALARM_LASTS_MS
     }
 
-    /// Whether `alarm` is the device's last call for help again, after a pause.
-    pub(crate) fn calls_again(&self, alarm: Option<&str>, ts_ms: i64) -> bool {
-        // A suppressed fix repeats the alarm, too, and moves only `last`.
-        alarm.is_some_and(calls_for_help)
-            && alarm == self.alarm.as_deref()
-            && ts_ms.saturating_sub(self.told.alarm_ms.max(self.last.ts_ms)) > ALARM_LASTS_MS
+    /// Whether `alarm` is a call for help after the device's last alarm. It needs the log even if
+    /// it only goes on, because the pause before the next call counts from its time.
+    pub(crate) fn is_later_call(&self, alarm: Option<&str>, ts_ms: i64) -> bool {
+        alarm.is_some_and(calls_for_help) && ts_ms > self.told.alarm_ms
     }
 
-    /// Ends the last call for help if `alarm` is a new one, so that the new one is raised.
+    /// Ends the last call for help if `alarm` is that call again after a pause, so that it is
+    /// raised.
     pub(crate) fn end_earlier_call(&mut self, alarm: Option<&str>, ts_ms: i64) {
-        if self.calls_again(alarm, ts_ms) {
+        // Checkpoints of the history, and states of release 0.2, have no time of the alarm.
+        let called_ms = match self.told.alarm_ms {
+            0 => self.last.ts_ms,
+            told_ms => told_ms,
+        };
+        if alarm.is_some_and(calls_for_help)
+            && alarm == self.alarm.as_deref()
+            && ts_ms.saturating_sub(called_ms) > ALARM_LASTS_MS
+        {
             self.alarm = None;
         }
     }

@@ -88,9 +88,9 @@ impl GeoEngine {
         let state = &tracked.device;
         let pending = pending.filter(|pending| pending.last.ts_ms > state.last.ts_ms);
         let last = pending.map_or(&state.last, |pending| &pending.last);
-        let id = position_id(fix);
+        let id = position_id(fix).storable(self.uses_long_ids);
         let doubts_places = self.doubts_places();
-        let is_suppressed = || pending.is_some_and(|pending| pending.ids.contains(&id));
+        let is_suppressed = || pending.is_some_and(|pending| id.is_among(&pending.ids));
         if fix.repeats(last) || doubts_places && (state.recent.has(id) || is_suppressed()) {
             return or_log(Verdict::Duplicate);
         }
@@ -163,7 +163,7 @@ impl GeoEngine {
             || state.stop.is_due(stops, fix)
             || self.settings.is_silent(state.reported.ts_ms, fix)
             || has_news(state, fix)
-            || self.infers_unseen && state.calls_again(fix.alarm.as_deref(), fix.ts_ms)
+            || self.infers_unseen && state.is_later_call(fix.alarm.as_deref(), fix.ts_ms)
             || state.visits.iter().any(visit::Visit::is_counting)
             || visit::speed_changes(&self.fences, &state.visits, fix, speed_mps)
             || state.driving.changes(&self.driving_rules, fix, speed_mps);

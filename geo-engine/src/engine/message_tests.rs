@@ -39,6 +39,7 @@ fn engine(properties: &str) -> GeoEngine {
     });
     engine.count_every_message(Some(StopRules::default()));
     engine.infer_unseen(true);
+    engine.use_long_ids(true);
     engine.set_fences(Arc::new(FenceIndex::new(vec![Arc::new(
         Fence::from_geojson(&text, 3).expect("a fence"),
     )])));

@@ -13,7 +13,7 @@ use crate::fix::Fix;
 use crate::movement::{RejectReason, StopChange, StopRules, TimedPoint};
 use crate::passage;
 use crate::receiver::{self, Shift};
-use crate::remembered::{alarm_id, position_id};
+use crate::remembered::{SentId, alarm_id, position_id};
 use crate::status::Status;
 use crate::suppressed::Suppressed;
 use crate::visit::{self, VisitDevice};
@@ -113,7 +113,7 @@ impl GeoEngine {
         }
         let counts_messages = self.stop_rules.is_some();
         let doubts_places = self.doubts_places();
-        let id = position_id(fix);
+        let id = position_id(fix).storable(self.uses_long_ids);
         let Some(tracked) = self.devices.get_mut(device) else {
             let first = TrackedDevice::first(region, fix);
             let first = match self.unplaced.remove(device) {
@@ -174,7 +174,7 @@ impl GeoEngine {
         &mut self,
         device: &str,
         region: &str,
-        (fix, sent, id): (&Fix, &Fix, u32),
+        (fix, sent, id): (&Fix, &Fix, SentId),
         step: Option<FixStep>,
         now_ms: i64,
     ) -> Observation {
@@ -197,7 +197,7 @@ impl GeoEngine {
             reports_every_exit: self.reports_every_exit,
             silence: None,
         };
-        let rules = (&self.driving_rules, self.stop_rules);
+        let rules = (&self.driving_rules, self.stop_rules, self.uses_long_ids);
         let stop = (state.stop.anchor, self.stop_rules.unwrap_or_default());
         let mut alerts = advance(state, &self.fences, rules, subject, arrival);
         if self.infers_unseen {
@@ -257,7 +257,7 @@ impl GeoEngine {
 fn advance(
     state: &mut TrackedDevice,
     fences: &FenceIndex,
-    (rules, stops): (&DrivingRules, Option<StopRules>),
+    (rules, stops, uses_long_ids): (&DrivingRules, Option<StopRules>, bool),
     subject: VisitDevice<'_>,
     arrival: visit::FixArrival<'_>,
 ) -> Vec<AlertFacts> {
@@ -284,6 +284,7 @@ fn advance(
     alerts.extend(state.move_or_stop(stops.unwrap_or_default(), fix, previous));
     if stops.is_some() {
         let id = fix.alarm.as_deref().map(|alarm| alarm_id(fix.ts_ms, alarm));
+        let id = id.map(|id| id.storable(uses_long_ids));
         let heard = state.hear_once(rules, &Status::of(fix), (id, fix.ts_ms), previous);
         alerts.extend(heard);
         return alerts;
@@ -336,7 +337,7 @@ impl TrackedDevice {
 
     /// Makes `fix` the last one. `step` has its id, and the time since the fix before; `None` while
     /// only new positions count.
-    fn set_last(&mut self, fix: &Fix, step: Option<(u32, i64)>) {
+    fn set_last(&mut self, fix: &Fix, step: Option<(SentId, i64)>) {
         self.last = fix.clone();
         self.outliers = Vec::new();
         match step {

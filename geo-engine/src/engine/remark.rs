@@ -7,7 +7,7 @@ use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
 use crate::device::TrackedDevice;
 use crate::fix::Fix;
-use crate::remembered::alarm_id;
+use crate::remembered::{SentId, alarm_id};
 use crate::status::Status;
 
 /// The consequences of a message beside those of a new position.
@@ -32,22 +32,23 @@ impl GeoEngine {
         match tracked.or_else(|| self.unplaced.get(device)) {
             Some(state) => {
                 state.is_news(&self.driving_rules, status, ts_ms)
-                    || self.infers_unseen && state.calls_again(status.alarm.as_deref(), ts_ms)
+                    || self.infers_unseen && state.is_later_call(status.alarm.as_deref(), ts_ms)
             }
             None => !status.is_empty(),
         }
     }
 
-    /// Applies a status from the log. `id` is that of its alarm ([`alarm_id`]) by the time that the
-    /// device gave, even an impossible one; `None` without a time. `now_ms` is the log's clock.
+    /// Applies a status from the log. `id` is that of its alarm ([`alarm_id`]); `None` if the
+    /// device gave no time. `now_ms` is the log's clock.
     pub fn hear(
         &mut self,
         device: &str,
         region: &str,
         status: &Status,
-        id: Option<u32>,
+        id: Option<SentId>,
         now_ms: i64,
     ) -> Option<Remark> {
+        let id = id.map(|id| id.storable(self.uses_long_ids));
         let tracked = self.devices.get_mut(device).filter(|known| !known.is_aside);
         let Some(Tracked { device: state, .. }) = tracked.map(Box::as_mut) else {
             return self.hear_unplaced(device, region, status, id, now_ms);
@@ -80,7 +81,7 @@ impl GeoEngine {
         device: &str,
         region: &str,
         status: &Status,
-        id: Option<u32>,
+        id: Option<SentId>,
         now_ms: i64,
     ) -> Option<Remark> {
         if status.is_empty() || self.devices.contains_key(device) {
@@ -140,7 +141,7 @@ impl TrackedDevice {
         &mut self,
         rules: &crate::driving::DrivingRules,
         status: &Status,
-        (id, ts_ms): (Option<u32>, i64),
+        (id, ts_ms): (Option<SentId>, i64),
         previous: Option<&Fix>,
     ) -> Vec<AlertFacts> {
         let id = id.filter(|_| status.alarm.is_some());

@@ -48,6 +48,7 @@ pub(crate) fn run(case: &Case, path: Path) -> Outcome {
     // The written rules hold whether or not every message counts.
     engine.count_every_message((path == Path::Suppress).then(StopRules::default));
     engine.infer_unseen(true);
+    engine.use_long_ids(true);
     let mut outcome = Outcome {
         engine,
         pending: HashMap::new(),

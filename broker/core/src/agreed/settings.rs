@@ -46,6 +46,7 @@ impl SharedSettings {
             max_future_ms: i64::MAX,
             infers_unseen: has_format_7,
             staggers_blocks: has_format_7,
+            uses_long_ids: has_format_7,
             ..self.shards
         }
     }
@@ -365,6 +366,7 @@ mod tests {
             statuses: Vec::new(),
             known: Vec::new(),
             resend: false,
+            is_exactly_once: false,
             must_log: false,
             now_ms,
             max_future_ms: settings.shards.max_future_ms,

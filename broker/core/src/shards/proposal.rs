@@ -153,7 +153,20 @@ impl Waiter {
     }
 
     /// Answers the waiter, once the command is applied or certainly never will be.
-    pub fn answer(self, reply: Result<Reply, CommandRefusal>, admission: &Mutex<Admission>) {
+    pub fn answer(self, mut reply: Result<Reply, CommandRefusal>, admission: &Mutex<Admission>) {
+        let devices = match &self {
+            Waiter::Publisher { device, .. } => device.as_slice(),
+            Waiter::Fixes { device, .. } => std::slice::from_ref(device),
+            Waiter::Seen(devices) => devices,
+            _ => &[],
+        };
+        let has_failed = matches!(reply, Err(_) | Ok(Reply::Stale | Reply::Moved(_)));
+        if let [device] = devices
+            && !has_failed
+            && admission.lock().is_incomplete(device)
+        {
+            reply = Err(CommandRefusal::Unknown);
+        }
         // Must come before the device counts as settled. Other publishes of the device may wait for
         // that, and must not be sent if this one was refused. A publish without a packet identifier
         // expects no answer.
@@ -163,17 +176,11 @@ impl Waiter {
         {
             session.take_no_more_of(connection);
         }
-        match &self {
-            Waiter::Publisher {
-                device: Some(device),
-                ..
+        for device in devices {
+            match has_failed {
+                true => admission.lock().failed(device),
+                false => admission.lock().settled(device),
             }
-            | Waiter::Fixes { device, .. } => admission.lock().settled(device),
-            Waiter::Seen(devices) => {
-                let mut admission = admission.lock();
-                devices.iter().for_each(|device| admission.settled(device));
-            }
-            _ => {}
         }
         self.send_reply(reply);
     }
@@ -236,6 +243,73 @@ impl Waiter {
                     session.notify(connection, Mail::End(ReasonCode::ServerUnavailable))
                 }
             },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_geo_engine::{Coordinate, Fix};
+    use meridian_shard::{FenceCatalog, MemoryStore, NewFixes, ShardState};
+
+    use super::*;
+
+    /// The answer to the repetition of a position, whose first publish and 39 later ones were still
+    /// under way. The first publish ends with `first`, and the others are applied.
+    fn answer_to_repetition(first: Result<Reply, CommandRefusal>) -> Result<Reply, CommandRefusal> {
+        let mut store = MemoryStore::default();
+        let mut state = ShardState::restore("s", FenceCatalog::default(), &store);
+        let settings = log::Settings {
+            stops: Some(log::StopRules::default()),
+            ..*state.settings()
+        };
+        let entry = log::Entry {
+            commands: vec![log::Command {
+                connection: None,
+                body: Some(log::command::Body::Settings(settings)),
+            }],
+            ..Default::default()
+        };
+        state.apply(entry, &mut store, &mut Vec::new());
+        let (admission, now_ms) = (Mutex::new(Admission::default()), 1_800_000_000_000);
+        let at = Coordinate::from_degrees(60.0, 25.0).expect("a place");
+        for step in (0..40).chain([0]) {
+            let arrival = NewFixes {
+                device: "truck",
+                region: "hel",
+                fixes: vec![Fix::new(now_ms + step, at)],
+                statuses: Vec::new(),
+                known: Vec::new(),
+                resend: true,
+                is_exactly_once: false,
+                must_log: false,
+                now_ms,
+                max_future_ms: 1000,
+            };
+            admission.lock().admit(&mut state, arrival);
+        }
+        let end = |reply| {
+            let (done, mut answer) = oneshot::channel();
+            let waiter = Waiter::Fixes {
+                device: "truck".to_owned(),
+                publisher: None,
+                is_regular: false,
+                done,
+            };
+            waiter.answer(reply, &admission);
+            answer.try_recv().expect("answered")
+        };
+        let replies = [first].into_iter().chain(vec![Ok(Reply::Done); 40]);
+        let last = Vec::from_iter(replies.map(end)).pop();
+        assert!(!admission.lock().is_under_way("truck"));
+        last.expect("the repetition")
+    }
+
+    #[test]
+    fn a_repetition_that_was_left_out_succeeds_only_if_the_first_publish_was_applied() {
+        assert_eq!(answer_to_repetition(Ok(Reply::Done)), Ok(Reply::Done));
+        for first in [Err(CommandRefusal::Unavailable), Ok(Reply::Stale)] {
+            assert_eq!(answer_to_repetition(first), Err(CommandRefusal::Unknown));
         }
     }
 }

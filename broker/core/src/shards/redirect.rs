@@ -190,7 +190,7 @@ impl Waiter {
                 redirects.give_with(ticket, redirected, admission);
                 // In this order, so that later fixes always find the publish in one of the two.
                 if let Some(device) = device {
-                    admission.lock().settled(&device);
+                    admission.lock().failed(&device);
                 }
             }
             _ => self.answer(Ok(Reply::Moved(command)), admission),

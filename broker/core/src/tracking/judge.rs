@@ -5,7 +5,9 @@
 //! with the state of the shard. An invalid payload is still delivered unchanged; it is counted, and
 //! the reason is published on `geo/{region}/{device}/rejected`.
 
-use meridian_geo_engine::{Fix, FixError, RejectReason, Status, calls_for_help, device_name};
+use meridian_geo_engine::{
+    Fix, FixError, RejectReason, SentId, Status, calls_for_help, device_name,
+};
 use meridian_proto::cluster::v1::{self, FixesPart};
 use meridian_shard::{
     AdmittedFixes, FixResult, FixVerdict, Judged, NewFixes, ShardState, fix_from_log, fix_to_log,
@@ -16,7 +18,7 @@ use super::Tracking;
 use crate::geo::{FixOutcome, Spot, asked_hold_s, rejected};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{ConnectionId, SessionHandle};
-use crate::shards::{FixesItem, Proposal, Shard, StateSource, Waiter};
+use crate::shards::{FixesItem, Shard, StateSource};
 use crate::spans;
 
 /// The leader's decision about a publish that may have fixes.
@@ -24,10 +26,12 @@ use crate::spans;
 enum Judgement {
     /// The fixes may change the state: they must be proposed.
     Changed {
-        /// Proposed in this order, before the publish itself.
+        /// Applied in this order, before `fixes`.
         before: Vec<log::Fixes>,
         /// Proposed together with the publish.
         fixes: log::Fixes,
+        /// See [`AdmittedFixes::relies_on_earlier`].
+        relies_on_earlier: bool,
     },
     /// The publish need not be durable: it is delivered and acknowledged at once. The fixes tell
     /// other nodes the position of the device.
@@ -51,6 +55,7 @@ impl Judgement {
             Some(fixes) => Judgement::Changed {
                 before: admitted.commands,
                 fixes,
+                relies_on_earlier: admitted.relies_on_earlier,
             },
             None if must_log => Judgement::Plain,
             None => Judgement::Unchanged(admitted.seen.iter().map(fix_to_log).collect()),
@@ -79,19 +84,19 @@ impl Tracking {
         let judgement = self.admit(index, &item, publisher, region, device);
         spans::end(begun, spans::JUDGE, message);
         match judgement {
-            Judgement::Changed { before, mut fixes } => {
+            Judgement::Changed {
+                before,
+                mut fixes,
+                relies_on_earlier,
+            } => {
                 let key = self.device_key(region, device).into_owned();
-                match &item.part {
-                    Some(part) => {
-                        fixes.part = part.id;
-                        fixes.sliced = part.sliced;
-                        fixes.earlier = self.join(index, before, &key);
-                    }
-                    None => {
-                        for before in before {
-                            self.submit_before(index, before, &key, &mut fixes);
-                        }
-                    }
+                // The shard would ignore a later attempt of a part that it has noted as received.
+                if let Some(part) = item.part.as_ref().filter(|_| !relies_on_earlier) {
+                    fixes.part = part.id;
+                    fixes.sliced = part.sliced;
+                }
+                if !before.is_empty() {
+                    fixes.earlier = self.join(index, before, &key);
                 }
                 fixes.carrier = item.carrier;
                 fixes.raw = item.has_message().then(|| message.to_logged());
@@ -120,8 +125,8 @@ impl Tracking {
         }
     }
 
-    /// Puts the fixes that must come before the others of a part into the same command: the part is
-    /// applied as a whole or not at all.
+    /// Puts the fixes that must come before the others (see `doubts.rs`) into the same command: a
+    /// publish or a part is applied as a whole or not at all.
     fn join(
         &self,
         index: ShardIndex,
@@ -137,31 +142,6 @@ impl Tracking {
             }
         });
         joined.collect()
-    }
-
-    /// Logs the fixes that must come before the others of a publish in a command of their own: see
-    /// `doubts.rs`. If the shard has no room, they are logged together with the others.
-    fn submit_before(
-        &self,
-        index: ShardIndex,
-        before: log::Fixes,
-        key: &str,
-        others: &mut log::Fixes,
-    ) {
-        let proposal = Box::new(Proposal {
-            command: log::command::Body::Fixes(before),
-            connection: None,
-            waiter: Waiter::Seen(vec![key.to_owned()]),
-        });
-        let shard = self.shards.get(index);
-        let Err(proposal) = shard.try_submit(proposal) else {
-            return;
-        };
-        shard.admission.lock().settled(key);
-        if let log::command::Body::Fixes(before) = proposal.command {
-            others.fixes.splice(0..0, before.fixes);
-            others.pending = before.pending;
-        }
     }
 
     /// Decodes the fixes of a publish and passes them to the leader's admission.
@@ -215,6 +195,7 @@ impl Tracking {
             statuses,
             known,
             resend: item.resend,
+            is_exactly_once: item.once.is_some(),
             must_log: must_log || hold.is_some(),
             now_ms: message.received_ms,
             max_future_ms: settings.shards.max_future_ms,
@@ -342,7 +323,7 @@ impl Tracking {
 }
 
 /// See [`NewFixes::known`].
-fn known_ids(shard: &Shard, key: &str, fixes: &[Fix]) -> Vec<u32> {
+fn known_ids(shard: &Shard, key: &str, fixes: &[Fix]) -> Vec<SentId> {
     let may_repeat = {
         let admission = shard.admission.lock();
         admission.may_repeat(&shard.state.lock(), key, fixes)

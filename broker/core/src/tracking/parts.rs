@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use meridian_base::runtime;
-use meridian_geo_engine::{Fix, PART_FIXES_MAX, QuietZone};
+use meridian_geo_engine::{Fix, PART_FIXES_MAX, QuietZone, Status};
 use meridian_proto::cluster::v1::FixesPart;
 use meridian_raft::long_work;
 use meridian_shard::{fix_to_log, log, status_to_log};
@@ -184,11 +184,7 @@ impl Tracking {
         };
         let key = self.device_key(region, device);
         let report = self.usable(message, (&key, region), fixes);
-        let mut parts = cut(&report.fixes);
-        if let Some(last) = parts.last_mut() {
-            last.statuses = report.statuses.iter().map(status_to_log).collect();
-        }
-        parts
+        cut(&report.fixes, &report.statuses, message.received_ms)
     }
 }
 
@@ -221,8 +217,9 @@ impl FixesPublish {
     }
 }
 
-/// Cuts fixes into at least one part. Equal fixes give equal parts, on every node.
-fn cut(fixes: &[Fix]) -> Vec<FixesPart> {
+/// Cuts the records of a message into at least one part. Equal messages give equal parts, on every
+/// node of this release.
+fn cut(fixes: &[Fix], statuses: &[Status], received_ms: i64) -> Vec<FixesPart> {
     let mut parts = vec![FixesPart::default()];
     let mut bytes = 0;
     for fix in fixes.iter().map(fix_to_log) {
@@ -237,18 +234,26 @@ fn cut(fixes: &[Fix]) -> Vec<FixesPart> {
             part.fixes.push(fix);
         }
     }
-    for part in &mut parts {
-        part.id = id_of(&part.fixes);
-    }
     if let Some(part) = parts.last_mut() {
         part.last = true;
+    }
+    let mut statuses = statuses.iter().map(status_to_log).collect();
+    for part in &mut parts {
+        part.statuses = match part.last {
+            true => std::mem::take(&mut statuses),
+            false => slices::take_older(&mut statuses, &part.fixes, received_ms),
+        };
+        part.id = id_of(part);
     }
     parts
 }
 
-/// FNV-1a, 64 bits. Never 0, which stands for no part.
-fn id_of(fixes: &[log::Fix]) -> u64 {
-    let bytes = fixes.iter().flat_map(|fix| fix.encode_to_vec());
+/// FNV-1a, 64 bits, of all that the part says: a shard ignores a part whose id it knows. Never 0,
+/// which stands for no part.
+fn id_of(part: &FixesPart) -> u64 {
+    let fixes = part.fixes.iter().flat_map(log::Fix::encode_to_vec);
+    let statuses = part.statuses.iter();
+    let bytes = fixes.chain(statuses.flat_map(log::Status::encode_length_delimited_to_vec));
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -273,7 +278,7 @@ mod tests {
     #[test]
     fn the_largest_message_is_cut_into_bounded_parts_in_the_order_of_time() {
         let largest = fixes(MESSAGE_FIXES_MAX, None);
-        let parts = cut(&largest);
+        let parts = cut(&largest, &[], 0);
         assert_eq!(parts.len(), MESSAGE_FIXES_MAX / PART_FIXES_MAX);
         assert!(parts.iter().all(|part| part.fixes.len() == PART_FIXES_MAX));
         let all = parts.iter().flat_map(|part| &part.fixes);
@@ -282,13 +287,13 @@ mod tests {
         assert!(lasts == 1 && parts.last().is_some_and(|part| part.last));
         let ids: std::collections::BTreeSet<u64> = parts.iter().map(|part| part.id).collect();
         assert_eq!(ids.len(), parts.len());
-        assert_eq!(cut(&largest), parts, "a message that comes again");
+        assert_eq!(cut(&largest, &[], 0), parts, "a message that comes again");
     }
 
     #[test]
     fn fixes_with_large_attributes_are_cut_by_their_size() {
         let attrs = format!(r#"{{"note":"{}"}}"#, "x".repeat(4000));
-        let parts = cut(&fixes(900, Some(&attrs)));
+        let parts = cut(&fixes(900, Some(&attrs)), &[], 0);
         let size = |part: &FixesPart| {
             part.fixes
                 .iter()
@@ -299,8 +304,22 @@ mod tests {
     }
 
     #[test]
+    fn a_status_goes_with_the_part_of_its_time_or_else_with_the_last_one() {
+        let fixes = fixes(2 * PART_FIXES_MAX + 1, None);
+        let time_of = |number: usize| Some(fixes[number].ts_ms + 1);
+        let times = [None, Some(0), time_of(5), time_of(999), time_of(2000)];
+        let statuses = times.map(|ts_ms| Status {
+            ts_ms,
+            ..Status::default()
+        });
+        let parts = cut(&fixes, &statuses, fixes[2000].ts_ms);
+        let counts = parts.iter().map(|part| part.statuses.len());
+        assert_eq!(Vec::from_iter(counts), [1, 1, 3]);
+    }
+
+    #[test]
     fn a_message_without_a_usable_fix_is_one_part() {
-        let parts = cut(&[]);
+        let parts = cut(&[], &[], 0);
         assert!(parts.len() == 1 && parts[0].last && parts[0].fixes.is_empty());
     }
 }

@@ -79,10 +79,11 @@ pub(super) fn cut(
             slices.push((part, sum));
             return slices;
         }
-        let fixes = part.fixes.drain(..count).collect();
+        let fixes = Vec::from_iter(part.fixes.drain(..count));
         let later = part.fixes.iter().map(|fix| fix.ts_ms);
         let later = later.filter(|ts_ms| Admission::may_be_impossible(*ts_ms, received_ms));
         let slice = FixesPart {
+            statuses: take_older(&mut part.statuses, &fixes, received_ms),
             fixes,
             id: part.id.wrapping_sub(work.len() as u64),
             sliced: true,
@@ -91,6 +92,19 @@ pub(super) fn cut(
         };
         slices.push((slice, sum));
     }
+}
+
+/// Takes the statuses that must be applied before the last of `fixes`. One with a time that may be
+/// impossible stays, because the arrival of its message may count instead.
+pub(super) fn take_older(
+    statuses: &mut Vec<log::Status>,
+    fixes: &[log::Fix],
+    received_ms: i64,
+) -> Vec<log::Status> {
+    let last_ms = fixes.last().map_or(i64::MIN, |last| last.ts_ms);
+    let is_older = |ts_ms| ts_ms < last_ms && !Admission::may_be_impossible(ts_ms, received_ms);
+    let older = statuses.extract_if(.., |status| status.ts_ms.is_some_and(is_older));
+    older.collect()
 }
 
 /// The number and the sum of the first amounts of work that fit into `max`. The first one always

@@ -3,7 +3,7 @@
 //! `publish ─► decode ─► **messages** ─► fixes and statuses`. A fix with an impossible place or
 //! time, or one that was sent before, is no position. Its alarm, ignition and battery still count.
 
-use meridian_geo_engine::{RejectReason, Status, alarm_id, position_id};
+use meridian_geo_engine::{RejectReason, SentId, Status, alarm_id, position_id};
 
 use super::{DAY_MS, FixVerdict, Judged, NewFixes, corrected_ms};
 use crate::convert::status_to_log;
@@ -16,27 +16,22 @@ const CLOCK_MS_MIN: i64 = 978_307_200_000;
 /// A device stores no position for longer than this. An older time comes from a clock that has
 /// begun anew.
 pub(super) const STORED_MS_MAX: i64 = 365 * DAY_MS;
+/// A clock that was never set may give the same time to each alarm. So alarms with such a time
+/// count as one only if they arrive in the same period of this length.
+const UNSET_CLOCK_PERIOD_MS: i64 = 300_000;
 
 /// A status, and the id of its alarm.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Heard {
     pub(super) status: Status,
-    pub(super) id: Option<u32>,
+    pub(super) id: Option<SentId>,
 }
 
 impl Heard {
-    /// `status.ts_ms` is the time that the device gave.
-    fn new(status: Status) -> Self {
-        let id = status.ts_ms.zip(status.alarm.as_deref());
-        Heard {
-            id: id.map(|(ts_ms, alarm)| alarm_id(ts_ms, alarm)),
-            status,
-        }
-    }
-
     pub(super) fn to_log(&self) -> log::Status {
         log::Status {
-            id: self.id,
+            id: self.id.filter(|id| !id.is_long()).map(SentId::lower_half),
+            long_id: self.id.filter(|id| id.is_long()).map(|id| id.0),
             ..status_to_log(&self.status)
         }
     }
@@ -83,12 +78,8 @@ impl NewFixes<'_> {
     /// Gives fixes with an impossible time that of their arrival. Their distances in time stay.
     fn set_clock(&mut self, before: Option<Front>, later_ms: &[i64], judged: &mut Vec<Judged>) {
         let now_ms = self.now_ms;
-        let is_live = |before: &Front| before.ts_ms > now_ms.saturating_sub(STORED_MS_MAX);
-        let live = before.filter(is_live);
         let is_impossible = |ts_ms: i64| {
-            let is_before = |live: Front| ts_ms < live.ts_ms.saturating_sub(STORED_MS_MAX);
-            corrected_ms(ts_ms, before, now_ms).is_none()
-                && (ts_ms < CLOCK_MS_MIN || live.is_some_and(is_before))
+            corrected_ms(ts_ms, before, now_ms).is_none() && has_begun_anew(ts_ms, before, now_ms)
         };
         let times = self.fixes.iter().map(|fix| fix.ts_ms);
         let times = times.chain(later_ms.iter().copied());
@@ -107,7 +98,7 @@ impl NewFixes<'_> {
     pub(super) fn drop_repeated(
         &mut self,
         state: &ShardState,
-        under_way: &[u32],
+        under_way: &[SentId],
     ) -> (Vec<Judged>, bool) {
         let mut judged = Vec::new();
         let mut has_to_wait = false;
@@ -115,15 +106,16 @@ impl NewFixes<'_> {
             return (judged, has_to_wait);
         }
         let (known, statuses) = (&self.known, &mut self.statuses);
+        let is_news = |status: &Status| state.is_news(self.device, status, self.now_ms);
         self.fixes.retain(|fix| {
             let id = position_id(fix);
-            let is_under_way = under_way.contains(&id);
-            if !is_under_way && !known.contains(&id) {
+            let is_under_way = id.is_among(under_way);
+            if !is_under_way && !id.is_among(known) {
                 return true;
             }
             has_to_wait |= is_under_way;
             judged.push(Judged::new(fix, FixVerdict::Duplicate));
-            statuses.push(Status::of(fix));
+            statuses.extend(Some(Status::of(fix)).filter(is_news));
             false
         });
         (judged, has_to_wait)
@@ -134,29 +126,50 @@ impl NewFixes<'_> {
         state.counts_messages() && (self.resend || state.doubts_places())
     }
 
-    /// Takes the statuses that change anything. `under_way` has the ids of alarms that are not
-    /// applied yet.
-    pub(super) fn take_news(
+    /// Takes the statuses that the device has not sent before, oldest first. Also returns whether
+    /// some alarms are among those `under_way`. `before` is the last trusted fix of the device.
+    pub(super) fn take_statuses(
         &mut self,
         state: &ShardState,
-        under_way: &[u32],
+        before: Option<Front>,
+        under_way: &[SentId],
     ) -> (Vec<Heard>, bool) {
         let mut has_to_wait = false;
-        let latest_ms = self.now_ms.saturating_add(self.max_future_ms);
         let statuses = std::mem::take(&mut self.statuses).into_iter();
-        let heard = statuses.map(Heard::new).filter_map(|mut heard| {
-            if let Some(id) = heard.id {
-                has_to_wait |= under_way.contains(&id);
-                if under_way.contains(&id) || self.known.contains(&id) {
-                    return None;
-                }
-            }
-            let ts_ms = &mut heard.status.ts_ms;
-            *ts_ms = ts_ms.filter(|ts_ms| (CLOCK_MS_MIN..=latest_ms).contains(ts_ms));
-            let is_news = state.is_news(self.device, &heard.status, self.now_ms);
-            is_news.then_some(heard)
+        let heard = statuses.map(|status| self.heard(status, before, state.settings()));
+        let mut heard = Vec::from_iter(heard);
+        heard.retain(|heard| {
+            let is_among = |ids| heard.id.is_some_and(|id| id.is_among(ids));
+            has_to_wait |= is_among(under_way);
+            !is_among(under_way) && !is_among(&self.known)
         });
-        let heard = heard.collect();
+        heard.sort_by_key(|heard| heard.status.ts_ms.unwrap_or(i64::MAX));
         (heard, has_to_wait)
     }
+
+    /// Gives the alarm of a status its id, and removes a time that is impossible.
+    fn heard(&self, mut status: Status, before: Option<Front>, settings: &log::Settings) -> Heard {
+        let now_ms = self.now_ms;
+        let is_unset = |ts_ms: i64| {
+            has_begun_anew(ts_ms, before, now_ms) || ts_ms > now_ms.saturating_add(STORED_MS_MAX)
+        };
+        // The number of the period takes the highest bits, which no time has.
+        let told_apart = |ts_ms: i64| match is_unset(ts_ms) {
+            true => ts_ms ^ (now_ms / UNSET_CLOCK_PERIOD_MS).reverse_bits(),
+            false => ts_ms,
+        };
+        let id = status.ts_ms.map(told_apart).zip(status.alarm.as_deref());
+        let id = id.map(|(ts_ms, alarm)| alarm_id(ts_ms, alarm).storable(settings.uses_long_ids));
+        let latest_ms = now_ms.saturating_add(self.max_future_ms);
+        status.ts_ms = (status.ts_ms).filter(|ts_ms| !is_unset(*ts_ms) && *ts_ms <= latest_ms);
+        Heard { status, id }
+    }
+}
+
+/// Whether a time comes from a clock that was never set, or has lost years since `before`, the last
+/// trusted fix of its device.
+fn has_begun_anew(ts_ms: i64, before: Option<Front>, now_ms: i64) -> bool {
+    let live = before.filter(|before| before.ts_ms > now_ms.saturating_sub(STORED_MS_MAX));
+    let is_before = |live: Front| ts_ms < live.ts_ms.saturating_sub(STORED_MS_MAX);
+    ts_ms < CLOCK_MS_MIN || live.is_some_and(is_before)
 }

@@ -10,7 +10,9 @@ use meridian_proto::v1;
 
 use super::recording::is_first;
 use super::{ShardState, moved};
-use crate::convert::{alert_of, fix_from_log, position_from_fix, status_from_log};
+use crate::convert::{
+    alarm_id_from_log, alert_of, fix_from_log, position_from_fix, status_from_log,
+};
 use crate::device_topics::position_topic;
 use crate::effect::{Effect, FixResult, Reply};
 use crate::event::event_id;
@@ -70,15 +72,16 @@ impl ShardState {
                 resend: fixes.resend,
                 received_ms,
             };
+            let mut statuses = &fixes.statuses[..];
             for earlier in &fixes.earlier {
                 let mut pending = self.take_suppressed(&key, earlier.pending.as_ref(), writes);
-                self.observe(&publish, &earlier.fixes, &mut pending, writes, effects);
+                let records = (&earlier.fixes[..], &mut statuses);
+                self.observe(&publish, records, &mut pending, writes, effects);
             }
             pending = self.take_suppressed(&key, fixes.pending.as_ref(), writes);
-            self.observe(&publish, &fixes.fixes, &mut pending, writes, effects);
-            if self.counts_messages() {
-                self.hear(&publish, &fixes.statuses, writes, effects);
-            }
+            let records = (&fixes.fixes[..], &mut statuses);
+            self.observe(&publish, records, &mut pending, writes, effects);
+            self.hear(&publish, statuses, writes, effects);
             self.note_part(&key, part, fixes.sliced);
         }
         if !fixes.outliers.is_empty() {
@@ -139,18 +142,28 @@ impl ShardState {
         }
     }
 
-    /// Applies fixes in their order. `pending` has the suppressed ones before them, until they are
-    /// merged with the first fix.
+    /// Applies fixes in their order, each after the `statuses` that are older, and leaves the other
+    /// statuses. `pending` has the suppressed fixes before them, until they are merged with the
+    /// first fix.
     fn observe(
         &mut self,
         publish: &SourceMessage<'_>,
-        fixes: &[log::Fix],
+        (fixes, statuses): (&[log::Fix], &mut &[log::Status]),
         pending: &mut Option<Suppressed>,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
         let mut missed = self.missed_changes(publish.key, fixes, writes, effects);
         for fix in fixes.iter().filter_map(fix_from_log) {
+            // The alerts of a new device wait for its first place.
+            while let [status, later @ ..] = *statuses
+                && self.settings.infers_unseen
+                && status.ts_ms.is_some_and(|ts_ms| ts_ms < fix.ts_ms)
+                && matches!(self.engine.residence(publish.key), Residence::Here { .. })
+            {
+                self.hear(publish, std::slice::from_ref(status), writes, effects);
+                *statuses = later;
+            }
             self.catch_up(publish.key, &mut missed, Some(&fix), writes, effects);
             if self.precedes_outlier(publish.key, &fix) {
                 self.with_track(publish.key, writes, |writer| writer.await_repair(fix.ts_ms));
@@ -251,11 +264,16 @@ impl ShardState {
         effects: &mut Vec<Effect>,
     ) {
         let SourceMessage { key, region, .. } = *publish;
+        if !self.counts_messages() {
+            return;
+        }
         for status in statuses {
-            let heard = status_from_log(status);
-            let remark = self
-                .engine
-                .hear(key, region, &heard, status.id, self.now_ms);
+            let (heard, id) = (status_from_log(status), alarm_id_from_log(status));
+            // Its time would outdate the statements that the device has stored and sends later.
+            if self.settings.infers_unseen && !self.engine.is_news(key, &heard, self.now_ms) {
+                continue;
+            }
+            let remark = self.engine.hear(key, region, &heard, id, self.now_ms);
             self.remarked(publish, remark, writes, effects);
         }
     }
@@ -341,9 +359,8 @@ impl ShardState {
 
     pub(super) fn save_device(&mut self, device: &str, writes: &mut dyn Writes) {
         for page in self.engine.take_pages(device) {
-            let ids: Vec<u8> = page.ids.iter().flat_map(|id| id.to_le_bytes()).collect();
             let slot = u64::from(page.slot);
-            writes.put(&keys::numbered(keys::IDS, device, slot), &ids);
+            writes.put(&keys::numbered(keys::IDS, device, slot), &page.to_bytes());
         }
         if let Some(state) = self.engine.device_state(device) {
             writes.put(&keys::named(keys::DEVICE, device), &state);

@@ -13,6 +13,7 @@ impl ShardState {
         self.engine.set_driving_rules(driving_rules(&settings));
         self.engine.count_every_message(stop_rules(&settings));
         self.engine.infer_unseen(settings.infers_unseen);
+        self.engine.use_long_ids(settings.uses_long_ids);
         // Without periods, nothing could be divided by their length.
         let history = settings.history.filter(|rules| rules.period_ms > 0);
         self.settings = log::Settings {
@@ -46,6 +47,7 @@ pub(super) fn default_settings() -> log::Settings {
         devices_by_tenant: false,
         infers_unseen: false,
         staggers_blocks: false,
+        uses_long_ids: false,
         driving: None,
         stops: None,
         history: None,

@@ -3,7 +3,8 @@
 use std::ops::ControlFlow;
 
 use meridian_geo_engine::{
-    Area, AreaPage, DeviceView, Fix, KeySelection, PositionCache, Residence, Status, Verdict,
+    Area, AreaPage, DeviceView, Fix, IdPage, KeySelection, PositionCache, Residence, SentId,
+    Status, Verdict,
 };
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_mqtt::topic_map::ScanCursor;
@@ -73,11 +74,10 @@ impl ShardState {
 
     /// Reads the ids of the earlier positions and alarms of a device from the store of its shard.
     #[must_use]
-    pub fn ids_in(store: &dyn Reads, device: &str) -> Vec<u32> {
+    pub fn ids_in(store: &dyn Reads, device: &str) -> Vec<SentId> {
         let mut ids = Vec::new();
         store.scan(&keys::all_numbered(keys::IDS, device), &mut |_, page| {
-            let (page, _) = page.as_chunks();
-            ids.extend(page.iter().map(|id| u32::from_le_bytes(*id)));
+            IdPage::read_into(page, &mut ids);
         });
         ids
     }

@@ -133,6 +133,7 @@ impl Journey {
             known: Vec::new(),
             resend: false,
             // Otherwise a review would depend on the moment at which suppressed fixes are logged.
+            is_exactly_once: false,
             must_log: true,
             now_ms: fleet.now_ms,
             max_future_ms: 120_000,

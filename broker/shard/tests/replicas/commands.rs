@@ -211,6 +211,7 @@ fn fixes() -> impl Strategy<Value = Body> {
                     last: Some(last),
                     distance_m: 3.0,
                     ids: (0..count as u32).collect(),
+                    long_ids: Vec::new(),
                 }),
                 resend,
                 carrier,
@@ -235,6 +236,9 @@ fn status() -> impl Strategy<Value = log::Status> {
             ignition,
             alarm: alarm.map(str::to_owned),
             id: ts_ms.map(|seconds| seconds as u32),
+            long_id: ts_ms
+                .filter(|seconds| *seconds > 4)
+                .map(|seconds| u64::MAX - seconds as u64),
         })
 }
 
@@ -248,7 +252,8 @@ fn last_seen() -> impl Strategy<Value = Body> {
                     held: Vec::new(),
                     last: Some(last),
                     distance_m: 1.0,
-                    ids: vec![7],
+                    ids: Vec::new(),
+                    long_ids: vec![7 << 32],
                 }),
             }],
         })
@@ -466,6 +471,7 @@ fn settings(counts_messages: bool) -> Body {
         devices_by_tenant: false,
         infers_unseen: counts_messages,
         staggers_blocks: counts_messages,
+        uses_long_ids: counts_messages,
         driving: Some(log::DrivingRules {
             speed_limit_mps: Some(10.0),
             speeding_ms: 2000,

@@ -2,7 +2,7 @@
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use bytes::Bytes;
-use meridian_geo_engine::{Coordinate, Fix, Residence, Status};
+use meridian_geo_engine::{Coordinate, Fix, Residence, SentId, Status};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
@@ -389,6 +389,7 @@ fn settings(input: &mut Unstructured<'_>) -> Result<log::Settings> {
         devices_by_tenant: false,
         infers_unseen: true,
         staggers_blocks: true,
+        uses_long_ids: true,
         driving: maybe(input, |input| {
             Ok(log::DrivingRules {
                 speed_limit_mps: maybe(input, |input| Ok(few(input, 60)? as f64))?,
@@ -518,26 +519,25 @@ impl Leader<'_> {
             region: &region,
             fixes,
             statuses: several(input, |input| status(input, now_ms))?,
-            known: several(input, |input| input.arbitrary())?,
+            known: several(input, |input| input.arbitrary().map(SentId))?,
             resend,
+            is_exactly_once: false,
             must_log: bool::arbitrary(input)?,
             now_ms,
             max_future_ms: 1000 * few(input, 100)? as i64,
         };
         let mut commands = self.admission.admit(self.state, arrival).commands;
-        // Others go before it into the log, or not at all.
+        // The last command takes the fixes of the others.
         (1..commands.len()).for_each(|_| self.admission.settled(&key));
         let Some(mut fixes) = commands.pop() else {
             return Ok(None);
         };
         fixes.part = few(input, 4)?;
-        if fixes.part != 0 {
-            let earlier = commands.into_iter().map(|before| log::EarlierFixes {
-                fixes: before.fixes,
-                pending: before.pending,
-            });
-            fixes.earlier = earlier.collect();
-        }
+        let earlier = commands.into_iter().map(|before| log::EarlierFixes {
+            fixes: before.fixes,
+            pending: before.pending,
+        });
+        fixes.earlier = earlier.collect();
         fixes.raw = maybe(input, |input| message(input, now_ms))?;
         fixes.once = name;
         fixes.hold_s = few(input, 100)? as u32;
