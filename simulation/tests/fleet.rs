@@ -281,6 +281,10 @@ fn a_stall_of_seconds_during_an_overload_ends_no_connection() {
         let sim = Sim::new(1);
         let _guard = SimRuntime::enter(&sim);
         let fleet = stall_during_overload(&sim, node, 7 * SECOND);
+        // The node stays overloaded, although no wait for room ends.
+        let serving = fleet.environment.cluster.node(node).expect("it serves");
+        let wait = serving.shards.full_queue_wait();
+        assert!(wait.is_some_and(|wait| wait.as_secs() >= 4), "{wait:?}");
         fleet.slow_disks(THREE_NODES, 0);
         fleet.end(6 * SECOND);
     }
