@@ -377,7 +377,7 @@ impl Tracking {
             let is_behind =
                 !refused.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_refused);
             // The other node will send the batch again.
-            let is_given_up = publisher.is_none() && runtime::since(begun) > JUDGE_TIMEOUT;
+            let is_given_up = batch.is_some() && runtime::since(begun) > JUDGE_TIMEOUT;
             if is_given_up || is_behind || !shard.has_replica() {
                 waiting.push(Err(CommandRefusal::Unavailable));
                 continue;
@@ -396,7 +396,7 @@ impl Tracking {
             };
             if !shard.gate.takes_publications() {
                 if let Some(device) = device {
-                    shard.admission.lock().settled(&device);
+                    shard.admission.lock().failed(&device);
                     refused.insert(device);
                 }
                 waiting.push(Err(CommandRefusal::Unavailable));
