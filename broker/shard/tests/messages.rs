@@ -12,6 +12,9 @@ use crate::support::{START_MS, events_of};
 mod repetitions;
 mod statements;
 
+/// A shard has format 6 while its cluster has a node of release 0.3.
+const LOG_FORMATS: [u32; 2] = [6, 7];
+
 struct Shard {
     state: ShardState,
     store: MemoryStore,
@@ -21,10 +24,6 @@ struct Shard {
 }
 
 impl Shard {
-    fn new() -> Self {
-        Shard::of_format(7)
-    }
-
     fn of_format(log_format: u32) -> Self {
         let store = MemoryStore::default();
         let mut shard = Shard {
@@ -153,7 +152,7 @@ fn an_alarm_with_an_impossible_time_is_raised_at_the_last_place() {
             200,
         ),
     ] {
-        for mut shard in [6, 7].map(Shard::of_format) {
+        for mut shard in LOG_FORMATS.map(Shard::of_format) {
             shard.send_fix(100, fix(100, 500.0));
             let events = shard.send_fix(200, sos(message.clone()));
             assert_eq!(
@@ -172,22 +171,25 @@ fn an_alarm_with_an_impossible_time_is_raised_at_the_last_place() {
 
 #[test]
 fn an_alarm_of_a_device_without_any_position_is_raised_once() {
-    let mut shard = Shard::new();
-    let status = Status {
-        ts_ms: Some(START_MS + 5_000),
-        alarm: Some("sos".to_owned()),
-        ..Status::default()
-    };
-    let events = shard.send(6, Vec::new(), vec![status.clone()]).0;
-    assert_eq!(alarms(&events), [("sos".to_owned(), 5, None)]);
-    assert_eq!(shard.send(7, Vec::new(), vec![status]).0, []);
-    let restored = ShardState::restore("hel", FenceCatalog::default(), &shard.store);
-    assert!(!restored.is_news("t", &Status::default(), START_MS));
+    for log_format in LOG_FORMATS {
+        let mut shard = Shard::of_format(log_format);
+        let status = Status {
+            ts_ms: Some(START_MS + 5_000),
+            alarm: Some("sos".to_owned()),
+            ..Status::default()
+        };
+        let events = shard.send(6, Vec::new(), vec![status.clone()]).0;
+        assert_eq!(alarms(&events), [("sos".to_owned(), 5, None)]);
+        assert_eq!(shard.send(7, Vec::new(), vec![status]).0, []);
+        let restored = ShardState::restore("hel", FenceCatalog::default(), &shard.store);
+        assert!(!restored.is_news("t", &Status::default(), START_MS));
+    }
 }
 
 #[test]
 fn repeated_positions_change_nothing_however_many_there_are() {
-    for (per_message, log_format) in [(1, 7), (30, 7), (900, 7), (30, 6)] {
+    let cases = [1, 30, 900].map(|per_message| LOG_FORMATS.map(|format| (per_message, format)));
+    for (per_message, log_format) in cases.concat() {
         let fixes: Vec<Fix> = (0..900)
             .map(|step| fix(step * 5, 60.0 * step as f64))
             .collect();
@@ -222,80 +224,89 @@ fn repeated_positions_change_nothing_however_many_there_are() {
 
 #[test]
 fn repeated_positions_that_were_filtered_are_no_late_ones() {
-    let mut shard = Shard::new();
-    let parked: Vec<Fix> = (0..25).map(|step| fix(step * 10, 0.0)).collect();
-    for _ in 0..2 {
-        for fix in &parked {
-            let events = shard.send_fix(250, fix.clone());
-            let is_late = |body: &event::Body| matches!(body, event::Body::Position(position) if position.late);
-            assert!(!events.iter().any(is_late));
+    for log_format in LOG_FORMATS {
+        let mut shard = Shard::of_format(log_format);
+        let parked: Vec<Fix> = (0..25).map(|step| fix(step * 10, 0.0)).collect();
+        for _ in 0..2 {
+            for fix in &parked {
+                let events = shard.send_fix(250, fix.clone());
+                let is_late = |body: &event::Body| matches!(body, event::Body::Position(position) if position.late);
+                assert!(!events.iter().any(is_late));
+            }
         }
+        assert_eq!(shard.entries, 1);
     }
-    assert_eq!(shard.entries, 1);
 }
 
 #[test]
 fn a_clock_that_begins_anew_does_not_stop_the_device() {
-    // Seconds since the start of a device without a clock, and one that always says the same.
-    for times_ms in [[40_000, 5_000_000, 30_000, 90_000], [946_598_400_000; 4]] {
-        let mut shard = Shard::new();
-        for (step, ts_ms) in times_ms.into_iter().enumerate() {
-            let after_s = 60 * (step as i64 + 1);
-            let place = at(1_000.0 * step as f64);
-            let (events, verdicts) = shard.send(after_s, vec![Fix::new(ts_ms, place)], Vec::new());
-            assert_eq!(verdicts, [FixVerdict::Clocked]);
-            assert!(!events.is_empty(), "{ts_ms}");
-            let last = shard.state.last_fix("t").expect("known");
-            assert_eq!((last.ts_ms, last.at), (START_MS + 1000 * after_s, place));
+    for log_format in LOG_FORMATS {
+        // Seconds since the start of a device without a clock, and one that always says the same.
+        for times_ms in [[40_000, 5_000_000, 30_000, 90_000], [946_598_400_000; 4]] {
+            let mut shard = Shard::of_format(log_format);
+            for (step, ts_ms) in times_ms.into_iter().enumerate() {
+                let after_s = 60 * (step as i64 + 1);
+                let place = at(1_000.0 * step as f64);
+                let (events, verdicts) =
+                    shard.send(after_s, vec![Fix::new(ts_ms, place)], Vec::new());
+                assert_eq!(verdicts, [FixVerdict::Clocked]);
+                assert!(!events.is_empty(), "{ts_ms}");
+                let last = shard.state.last_fix("t").expect("known");
+                assert_eq!((last.ts_ms, last.at), (START_MS + 1000 * after_s, place));
+            }
         }
+        // One message keeps the distances between its times.
+        let mut shard = Shard::of_format(log_format);
+        let fixes = (0..3).map(|step| Fix::new(10_000 * step, at(500.0 * step as f64)));
+        shard.send(100, fixes.collect(), Vec::new());
+        let trip_m = shard.state.device("t").expect("known").odometer_m;
+        assert!((trip_m - 1000.0).abs() < 1.0, "{trip_m}");
     }
-    // One message keeps the distances between its times.
-    let mut shard = Shard::new();
-    let fixes = (0..3).map(|step| Fix::new(10_000 * step, at(500.0 * step as f64)));
-    shard.send(100, fixes.collect(), Vec::new());
-    let trip_m = shard.state.device("t").expect("known").odometer_m;
-    assert!((trip_m - 1000.0).abs() < 1.0, "{trip_m}");
 }
 
 #[test]
 fn a_live_device_whose_clock_loses_years_goes_on_and_stored_positions_stay_late() {
-    let mut shard = Shard::new();
-    shard.send_fix(0, fix(0, 0.0));
-    let week_ago = fix(-7 * 24 * 3600, 3_000.0);
-    shard.send_fix(10, week_ago);
-    assert_eq!(shard.state.last_fix("t").expect("known").at, at(0.0));
-    let in_2018 = Fix::new(1_514_764_800_000, at(1_000.0));
-    assert_eq!(
-        shard.send(60, vec![in_2018], Vec::new()).1,
-        [FixVerdict::Clocked]
-    );
-    assert_eq!(shard.state.last_fix("t").expect("known").at, at(1_000.0));
+    for log_format in LOG_FORMATS {
+        let mut shard = Shard::of_format(log_format);
+        shard.send_fix(0, fix(0, 0.0));
+        let week_ago = fix(-7 * 24 * 3600, 3_000.0);
+        shard.send_fix(10, week_ago);
+        assert_eq!(shard.state.last_fix("t").expect("known").at, at(0.0));
+        let in_2018 = Fix::new(1_514_764_800_000, at(1_000.0));
+        assert_eq!(
+            shard.send(60, vec![in_2018], Vec::new()).1,
+            [FixVerdict::Clocked]
+        );
+        assert_eq!(shard.state.last_fix("t").expect("known").at, at(1_000.0));
+    }
 }
 
 #[test]
 fn a_device_that_ends_its_connection_itself_is_not_lost() {
-    for on_purpose in [true, false] {
-        let mut shard = Shard::new();
-        let carrier = log::Carrier {
-            node: 1,
-            boot: 1,
-            connection: 1,
-        };
-        shard.send_fix(0, fix(0, 0.0));
-        let first = log::Fixes {
-            device: "t".to_owned(),
-            region: "hel".to_owned(),
-            carrier: Some(carrier),
-            ..Default::default()
-        };
-        shard.apply(1, Body::Fixes(first));
-        let left = log::DevicesLeft {
-            carrier: Some(carrier),
-            devices: vec!["t".to_owned()],
-            on_purpose,
-        };
-        shard.apply(2, Body::DevicesLeft(left));
-        let events = shard.apply(100, Body::Tick(log::Tick::default()));
-        assert_eq!(events.len(), usize::from(!on_purpose), "{events:?}");
+    for log_format in LOG_FORMATS {
+        for on_purpose in [true, false] {
+            let mut shard = Shard::of_format(log_format);
+            let carrier = log::Carrier {
+                node: 1,
+                boot: 1,
+                connection: 1,
+            };
+            shard.send_fix(0, fix(0, 0.0));
+            let first = log::Fixes {
+                device: "t".to_owned(),
+                region: "hel".to_owned(),
+                carrier: Some(carrier),
+                ..Default::default()
+            };
+            shard.apply(1, Body::Fixes(first));
+            let left = log::DevicesLeft {
+                carrier: Some(carrier),
+                devices: vec!["t".to_owned()],
+                on_purpose,
+            };
+            shard.apply(2, Body::DevicesLeft(left));
+            let events = shard.apply(100, Body::Tick(log::Tick::default()));
+            assert_eq!(events.len(), usize::from(!on_purpose), "{events:?}");
+        }
     }
 }

@@ -23,7 +23,7 @@ fn reported_ms(events: &[event::Body]) -> Vec<i64> {
 fn a_new_position_with_the_short_id_of_an_earlier_one_is_no_duplicate() {
     let [older, newer] = positions_with_one_short_id();
     for is_first_applied in [true, false] {
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(7);
         let mut commands = shard.admit(100, vec![older.clone()], Vec::new()).commands;
         if is_first_applied {
             shard.settle(100, std::mem::take(&mut commands));
@@ -39,7 +39,7 @@ fn a_late_position_with_the_short_id_of_a_known_one_is_no_duplicate() {
     let [older, newer] = positions_with_one_short_id();
     // After 100 more positions, the id of the first one is only in a page.
     for more in [0, 100] {
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(7);
         shard.send_fix(1000, newer.clone());
         for step in 0..more {
             shard.send_fix(1000, fix(100 + 5 * step, 1100.0 + 60.0 * step as f64));
@@ -57,7 +57,7 @@ fn a_late_position_with_the_short_id_of_a_known_one_is_no_duplicate() {
 fn filtered_positions_with_one_short_id_are_no_duplicates() {
     let [older, newer] = [3_903, 24_686].map(|after_ms| Fix::new(START_MS + after_ms, at(0.0)));
     for is_first_logged in [true, false] {
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(7);
         shard.send_fix(0, fix(0, 0.0));
         for fix in [&older, &newer] {
             let verdicts = shard.send(30, vec![fix.clone()], Vec::new()).1;
@@ -76,7 +76,7 @@ fn filtered_positions_with_one_short_id_are_no_duplicates() {
 #[test]
 fn an_alarm_with_the_short_id_of_an_earlier_one_is_raised() {
     for has_place in [true, false] {
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(7);
         shard.send_fix(0, fix(0, 0.0));
         for after_ms in [1_750, 83_743] {
             let call = sos(Fix::new(START_MS + after_ms, at(0.0)));
@@ -147,7 +147,7 @@ fn set_out(shard: &mut Shard, fixes: &[Fix]) -> Vec<log::Fixes> {
 
 #[test]
 fn a_repetition_counts_if_the_first_message_never_enters_the_log() {
-    let (mut shard, call) = (Shard::new(), [sos(fix(5, 60.0))]);
+    let (mut shard, call) = (Shard::of_format(7), [sos(fix(5, 60.0))]);
     shard.send_fix(0, fix(0, 0.0));
     let _refused = set_out(&mut shard, &call);
     let repeated = set_out(&mut shard, &call);
@@ -160,7 +160,7 @@ fn a_repetition_counts_if_the_first_message_never_enters_the_log() {
 #[test]
 fn repetitions_of_messages_that_are_still_under_way_change_nothing() {
     for count in [1, 32, 33, 200] {
-        let (mut shard, sent) = (Shard::new(), journey(count));
+        let (mut shard, sent) = (Shard::of_format(7), journey(count));
         let commands = [(); 3].map(|()| set_out(&mut shard, &sent)).concat();
         let reported = reported_ms(&shard.settle(1000, commands));
         assert_eq!(reported, Vec::from_iter(sent.iter().map(|fix| fix.ts_ms)));
@@ -169,7 +169,7 @@ fn repetitions_of_messages_that_are_still_under_way_change_nothing() {
 
 #[test]
 fn a_repetition_that_has_relied_on_a_refused_message_must_be_sent_again() {
-    let (mut shard, sent) = (Shard::new(), journey(100));
+    let (mut shard, sent) = (Shard::of_format(7), journey(100));
     shard.send_fix(0, fix(0, 0.0));
     let mut applied = set_out(&mut shard, &sent);
     let refused = applied.split_off(50);
@@ -192,7 +192,7 @@ fn an_alarm_before_many_positions_is_raised_once_if_all_come_again_while_under_w
     let call = Status::of(&sos(fix(1, 0.0)));
     // The state forgets ids in pages, so the result could depend on the number of earlier ones.
     for earlier in 0..32 {
-        let (mut shard, sent) = (Shard::new(), journey(45));
+        let (mut shard, sent) = (Shard::of_format(7), journey(45));
         for step in -earlier..=0 {
             shard.send_fix(0, fix(5 * step, 60.0 * step as f64));
         }

@@ -50,7 +50,7 @@ fn told(events: &[event::Body]) -> Vec<String> {
 /// Sends `first`, and then the `records`: one by one, all in flight at once, and in one message.
 fn assert_alerts(first: Record, records: &[Record], expected: &[&str]) {
     for (per_message, in_flight) in [(1, 1), (1, records.len()), (records.len(), 1)] {
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(7);
         let commands = admit(&mut shard, std::slice::from_ref(&first));
         shard.settle(10 * HOUR_S, commands);
         let mut events = Vec::new();
@@ -83,7 +83,7 @@ fn the_ignition_is_turned_off_and_on_in_a_garage() {
 #[test]
 fn a_heartbeat_without_news_does_not_outdate_stored_records() {
     let turned = |is_on, seconds| Record::Placed(with_ignition(is_on, fix(seconds, 0.0)));
-    let mut shard = Shard::new();
+    let mut shard = Shard::of_format(7);
     let commands = admit(&mut shard, &[turned(true, 0)]);
     shard.settle(0, commands);
     let heartbeat = placeless(with_ignition(true, fix(HOUR_S, 0.0)));
@@ -126,7 +126,7 @@ fn a_call_for_help_that_lasts_is_raised_once() {
 fn a_button_whose_clock_stands_at_an_impossible_time_can_call_for_help_again() {
     // 1970, 2018 and 2080.
     for ts_ms in [0, 1_514_764_800_000, 3_471_292_800_000] {
-        let mut shard = Shard::new();
+        let mut shard = Shard::of_format(7);
         shard.send_fix(0, fix(0, 0.0));
         let mut send = |after_s, alarm: Option<&str>| {
             let status = Status {
