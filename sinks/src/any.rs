@@ -17,6 +17,8 @@ use crate::webhook::WebhookSink;
 
 /// Object-safe form of [`Sink`], so that the driver can hold a sink of any type.
 pub(crate) trait DrivenSink: Send {
+    fn scope(&self) -> DestinationScope;
+
     fn open<'a>(&'a mut self, shards: &'a [String]) -> BoxFuture<'a, Result<Cursors, SinkError>>;
 
     fn write<'a>(
@@ -39,6 +41,10 @@ pub(crate) trait DrivenSink: Send {
 }
 
 impl<S: Sink> DrivenSink for S {
+    fn scope(&self) -> DestinationScope {
+        S::DESTINATION_SCOPE
+    }
+
     fn open<'a>(&'a mut self, shards: &'a [String]) -> BoxFuture<'a, Result<Cursors, SinkError>> {
         Box::pin(Sink::open(self, shards))
     }
@@ -79,7 +85,6 @@ impl<S: Sink> DrivenSink for S {
 /// A sink of any type.
 pub struct AnySink {
     pub(crate) kind: &'static str,
-    scope: DestinationScope,
     pub(crate) sink: Box<dyn DrivenSink + Sync>,
 }
 
@@ -89,7 +94,6 @@ impl AnySink {
     pub fn new<S: Sink + Sync>(sink: S) -> Self {
         AnySink {
             kind: S::KIND,
-            scope: S::DESTINATION_SCOPE,
             sink: Box::new(sink),
         }
     }
@@ -97,7 +101,7 @@ impl AnySink {
     /// Whether each node has its own destination, or all nodes share one.
     #[must_use]
     pub fn destination_scope(&self) -> DestinationScope {
-        self.scope
+        self.sink.scope()
     }
 
     /// Checks the destination; see [`Sink::test`].

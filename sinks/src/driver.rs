@@ -20,7 +20,9 @@ use crate::foreign_cursors::ForeignCursors;
 use crate::pipeline_options::PipelineOptions;
 use crate::replay::{ReplayState, ReplayStatus};
 use crate::replay_retry::ReplayRetry;
-use crate::sink::{Cursors, EventSource, Growth as _, Record, SinkError, cursors_before};
+use crate::sink::{
+    Cursors, DestinationScope, EventSource, Growth as _, Record, SinkError, cursors_before,
+};
 use crate::status::{SinkState, SinkStatus, lock};
 
 /// Time that a write in progress may still take after a stop was requested.
@@ -57,10 +59,14 @@ pub(crate) struct Driver<E> {
     /// The last attempt of the current replay, if it has failed.
     pub(crate) replay_retry: Option<ReplayRetry>,
     pub(crate) foreign: ForeignCursors,
+    /// The progress at the last write, while that one has failed. The next session goes on there,
+    /// so that the records which it would skip again do not count as a success.
+    pub(crate) interrupted: Option<SinkProgress>,
 }
 
 /// The cursors of one session, from an open of the sink to its next failure.
-struct SinkProgress {
+#[derive(Clone)]
+pub(crate) struct SinkProgress {
     shards: Vec<String>,
     /// Behind all records that the sink has written or skipped.
     cursors: Cursors,
@@ -230,7 +236,9 @@ impl<E: EventSource> Driver<E> {
             let is_due = collected.missed > 0 || due_in.is_some_and(|due_in| due_in.is_zero());
             if collected.next != progress.cursors || is_due {
                 self.advance(collected, is_due, &mut progress).await?;
-                *pause = self.options.retry_min;
+                if self.interrupted.is_none() {
+                    *pause = self.options.retry_min;
+                }
                 self.update_cursors(&progress);
                 continue;
             }
@@ -267,9 +275,11 @@ impl<E: EventSource> Driver<E> {
         self.count_dead_letters(late);
         let confirmed = opened?;
         self.check_within_logs(&shards, &confirmed).await?;
+        let is_unchanged = |it: &&SinkProgress| it.shards == shards && it.confirmed == confirmed;
+        let interrupted = self.interrupted.as_ref().filter(is_unchanged);
         Ok(SinkProgress {
+            cursors: interrupted.map_or(&confirmed, |it| &it.cursors).clone(),
             shards,
-            cursors: confirmed.clone(),
             confirmed,
             confirmed_at: Instant::now(),
         })
@@ -296,11 +306,12 @@ impl<E: EventSource> Driver<E> {
                 Ok(unsent) => next = cursors_before(unsent, next),
                 Err(error) => {
                     self.failed(&error, progress.cursors.clone(), next);
+                    self.interrupted = Some(progress.clone());
                     return Err(error);
                 }
             }
             self.settle(held, is_partial);
-            self.repeat = None;
+            (self.repeat, self.interrupted) = (None, None);
             self.events_max = self.events_max.saturating_mul(GROWTH);
             progress.confirmed.clone_from(&next);
             progress.confirmed_at = Instant::now();
@@ -347,6 +358,11 @@ impl<E: EventSource> Driver<E> {
             let mut ends = shards.iter().map(|shard| (shard, source.bounds(shard).1));
             ends.find(|(shard, end)| cursors.get(*shard) > Some(end))
         };
+        // New events may pass such a cursor during the wait. Only a leader writes to a shared
+        // destination, and the time of its log is not before any event that was written there.
+        if self.sink.scope() == DestinationScope::Shared {
+            self.foreign.note(&*source, shards, cursors);
+        }
         let mut growth = self.source.growth();
         let timeout = tokio::time::sleep(CATCH_UP_TIMEOUT.min(self.options.write_timeout));
         let mut timeout = std::pin::pin!(timeout);

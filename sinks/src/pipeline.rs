@@ -92,6 +92,7 @@ impl Pipeline {
             events_max: usize::MAX,
             replay_retry: None,
             foreign: ForeignCursors::default(),
+            interrupted: None,
         };
         let pipeline = Pipeline {
             status,

@@ -98,6 +98,24 @@ async fn files_rotate_between_batches_and_sort_in_the_order_of_writing() {
 }
 
 #[tokio::test]
+async fn a_rotation_whose_cursor_could_not_be_written_is_not_taken_for_another_program() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut sink = FileSink::new(FileOptions {
+        rotate_bytes: 1,
+        ..options(folder.path())
+    });
+    sink.open(&[]).await.unwrap();
+    write(&mut sink, 0, 1).await;
+    let obstacle = folder.path().join("events.ndjson.cursor.partial");
+    std::fs::create_dir(&obstacle).unwrap();
+    sink.write(&[record(1)], &cursors(2)).await.unwrap_err();
+    std::fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(sink.open(&[]).await.unwrap(), cursors(1));
+    write(&mut sink, 1, 2).await;
+    assert_eq!((sink.notice(), ids(folder.path())), (None, expected(2)));
+}
+
+#[tokio::test]
 async fn a_partial_line_left_by_a_failed_write_is_not_rotated() {
     let folder = tempfile::tempdir().unwrap();
     let mut sink = FileSink::new(FileOptions {

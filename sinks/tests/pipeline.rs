@@ -470,6 +470,16 @@ async fn a_log_that_is_still_being_read_is_waited_for() {
     let destination = TestDestination::new(|_| None);
     destination.cursors.lock().unwrap().insert("s".into(), 30);
     let logs = Logs::of([("s", 20)]);
+    // All events are older than the start of the sink.
+    logs.now_ms.store(taken_at_ms(1000), Ordering::Relaxed);
+    let pipeline = grown_during_the_open(&destination, logs).await;
+    until(|| destination.received.lock().unwrap().len() == 10).await;
+    assert_eq!(pipeline.status().failed, 0);
+    pipeline.stop().await;
+}
+
+/// Starts a sink, and adds 20 events while it waits for the log to reach its cursor.
+async fn grown_during_the_open(destination: &TestDestination, logs: Arc<Logs>) -> Pipeline {
     let options = PipelineOptions {
         write_timeout: Duration::from_secs(60),
         ..quick()
@@ -477,8 +487,38 @@ async fn a_log_that_is_still_being_read_is_waited_for() {
     let pipeline = Pipeline::start("test", destination.clone(), Arc::clone(&logs), options);
     tokio::time::sleep(Duration::from_millis(50)).await;
     logs.grow("s", 20);
-    until(|| destination.received.lock().unwrap().len() == 10).await;
-    assert_eq!(pipeline.status().failed, 0);
+    pipeline
+}
+
+/// After a restore, the devices return and send what they have stored.
+#[tokio::test]
+async fn a_cursor_of_another_log_is_refused_although_new_events_pass_it_at_once() {
+    let destination = TestDestination::new(|_| None);
+    destination.cursors.lock().unwrap().insert("s".into(), 30);
+    let pipeline = grown_during_the_open(&destination, Logs::of([("s", 20)])).await;
+    let has_events = || !destination.received.lock().unwrap().is_empty();
+    until(|| pipeline.status().state == SinkState::Blocked || has_events()).await;
+    assert!(!has_events(), "the events before the cursor were skipped");
+    pipeline.stop().await;
+}
+
+#[tokio::test]
+async fn the_pauses_of_a_failing_sink_grow_although_it_skips_events_before_each_attempt() {
+    let destination = TestDestination::new(|_| Some(Fault::Refuse));
+    let options = PipelineOptions {
+        filter: Filter {
+            events: vec!["alert".into()],
+            ..Filter::default()
+        },
+        batch_max: 1,
+        retry_max: Duration::from_secs(60),
+        ..quick()
+    };
+    let begun = Instant::now();
+    let pipeline = Pipeline::start("test", destination.clone(), Logs::of([("s", 9)]), options);
+    until(|| destination.calls.load(Ordering::Relaxed) > 9).await;
+    // The pauses are 1, 2, … 256 ms. A slow machine only makes them longer.
+    assert!(begun.elapsed() >= Duration::from_millis(511));
     pipeline.stop().await;
 }
 

@@ -312,9 +312,16 @@ impl OpenFile {
     }
 
     fn note_rotated(&mut self, options: &FileOptions) -> io::Result<()> {
-        self.checkpoint.rotated += 1;
-        self.checkpoint.length = 0;
-        self.checkpoint.write(&options.cursor_path(), &self.file)
+        let mut checkpoint = self.checkpoint.clone();
+        checkpoint.rotated += 1;
+        checkpoint.length = 0;
+        let written = checkpoint.write(&options.cursor_path(), &self.file);
+        // The length must fit the open file, or the next open would cut it. That of NDJSON is the
+        // new one already, and that of Parquet is still the full spool.
+        if written.is_ok() || options.format == FileFormat::Ndjson {
+            self.checkpoint = checkpoint;
+        }
+        written
     }
 
     /// Repeats an interrupted conversion, which has left a file with the next number. The new

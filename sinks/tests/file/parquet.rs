@@ -341,3 +341,24 @@ async fn files_without_their_cursors_are_refused_and_left_alone() {
     assert!(error.contains(".cursor"), "{error}");
     assert_eq!(std::fs::read(&path).unwrap(), b"somebody's");
 }
+
+#[tokio::test]
+async fn the_sink_continues_after_it_could_not_write_its_cursor_during_a_rotation() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, events) = (folder.path(), records("s", 0, 14));
+    let mut sink = FileSink::new(FileOptions {
+        rotate_bytes: 1,
+        ..options(folder)
+    });
+    sink.open(&[]).await.unwrap();
+    write_all(&mut sink, &events[..7]).await;
+    let obstacle = folder.join(".cursor.partial");
+    std::fs::create_dir(&obstacle).unwrap();
+    sink.write(&events[7..], &cursors(14)).await.unwrap_err();
+    std::fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(sink.open(&[]).await.unwrap(), cursors(7));
+    write_all(&mut sink, &events[7..]).await;
+    drop(sink);
+    rotate(folder, 14).await;
+    assert_rows_are(folder, &events);
+}
