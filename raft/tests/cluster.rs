@@ -1,6 +1,7 @@
 //! Three voters: they agree, they survive the loss of one, and a minority acknowledges nothing.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -315,5 +316,22 @@ async fn replicas_have_one_fingerprint_unless_they_differ() {
     let diverged = cluster.fingerprints().await;
     let hashes: HashSet<&str> = diverged.values().map(|of| &*of.hash).collect();
     assert_eq!(hashes.len(), 4, "{diverged:?}");
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_whose_apply_has_panicked_reports_the_failure_and_no_leader() {
+    let cluster = Cluster::start(3).await;
+    cluster.propose("before").await;
+    cluster.agreed().await;
+    let follower = &cluster.nodes[&(cluster.leader().await % 3 + 1)];
+    follower.panics.store(true, Ordering::Relaxed);
+    let begun = Instant::now();
+    while follower.group.status().leader.is_some() {
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "it still names a leader");
+        cluster.propose("after").await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(follower.group.status().has_failed);
     cluster.shutdown().await;
 }

@@ -80,3 +80,23 @@ async fn the_only_voter_of_a_log_that_ends_before_its_removal_does_not_elect_its
     assert!(!founder.is_leader());
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_is_opened_again_purges_no_entries_that_its_flushed_state_lacks() {
+    let mut cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[&1];
+    cluster.leader().await;
+    let count = GroupOptions::new(NodeId(1)).keep_entries + 100;
+    let proposals = (0..count).map(|number| node.group.propose(number.to_string().into()));
+    let proposed = futures::future::try_join_all(proposals).await;
+    proposed.expect("acknowledged");
+    node.group.close_replica().await;
+    open_replica(node).await;
+    cluster.propose("after the purge").await;
+    assert!(node.group.status().purged_index > 0);
+    cluster.kill(1).await;
+    cluster.open(1, GroupInit::Join).await;
+    cluster.propose("after the crash").await;
+    assert_eq!(cluster.agreed().await.len() as u64, count + 2);
+    cluster.shutdown().await;
+}

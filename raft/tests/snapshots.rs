@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
-use meridian_raft::{GroupInit, GroupOptions};
+use meridian_raft::{GroupInit, GroupOptions, SpaceLevel};
 
 use crate::support::{Cluster, MIN_FREE, WAIT_TIMEOUT};
 
@@ -161,8 +161,8 @@ async fn a_snapshot_that_outlasts_several_flushes_is_followed_by_the_log() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_node_gets_a_state_of_many_chunks_while_others_write() {
+/// Node 1 has a state of 120 large commands, and node 2 is no member yet.
+async fn with_a_state_of_many_chunks() -> Cluster {
     let mut cluster = Cluster::start_with(1, short_log()).await;
     let large = "x".repeat(200_000);
     for number in 0..120 {
@@ -170,6 +170,43 @@ async fn a_new_node_gets_a_state_of_many_chunks_while_others_write() {
     }
     purge_beyond(&cluster, 50).await;
     cluster.add(2, GroupInit::Join).await;
+    cluster
+}
+
+/// The part may be the reason why the disk is too full for the next attempt.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_without_room_deletes_the_part_of_a_snapshot_that_it_has_got() {
+    let cluster = with_a_state_of_many_chunks().await;
+    let incoming = cluster.folders[&2].path().join("incoming");
+    let has_part = || std::fs::read_dir(&incoming).is_ok_and(|mut files| files.next().is_some());
+    let group = cluster.nodes[&1].group.clone();
+    let member = |id| [(NodeId(id), format!("127.0.0.1:{id}"))].into();
+    let adding = tokio::spawn(async move { group.set_members(&member(1), &member(2)).await });
+    let begun = Instant::now();
+    let pause = async |reason: &str| {
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "{reason}");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    };
+    // If this task misses the transfer, the test proves less, and still passes.
+    while !has_part() && cluster.nodes[&2].group.status().applied_index == 0 {
+        pause("no snapshot").await;
+    }
+    cluster.cut(1, 2).await;
+    cluster.set_free(2, MIN_FREE * 3 / 4);
+    while cluster.nodes[&2].storage.space().level() == SpaceLevel::Ample {
+        pause("the disk has room").await;
+    }
+    cluster.heal();
+    while has_part() {
+        pause("the part stays").await;
+    }
+    adding.abort();
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_node_gets_a_state_of_many_chunks_while_others_write() {
+    let mut cluster = with_a_state_of_many_chunks().await;
     let group = cluster.nodes[&1].group.clone();
     let writing = tokio::spawn(async move {
         for number in 0..200 {

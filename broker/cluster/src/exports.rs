@@ -210,6 +210,7 @@ mod tests {
             voters: BTreeMap::new(),
             learners: BTreeMap::new(),
             joint: false,
+            has_failed: false,
             refused_leader: None,
             quorum_acked: None,
             matched: BTreeMap::from([(NodeId(1), Some(50_000)), (NodeId(4), matched)]),

@@ -69,6 +69,7 @@ impl LocalGroups {
         };
         GroupStatus {
             leader: leader.filter(|leader| *leader != self.id),
+            has_failed: false,
             term: report.term,
             last_index: report.last_index,
             committed_index: report.applied_index,

@@ -143,6 +143,7 @@ mod tests {
             voters: named(voters),
             learners: named(learners),
             joint: false,
+            has_failed: false,
             refused_leader: None,
             quorum_acked: None,
             matched: BTreeMap::new(),

@@ -59,6 +59,11 @@ pub enum NotReady {
         /// Their names.
         groups: Vec<String>,
     },
+    /// Groups whose replicas on this node have stopped after an internal error.
+    Failed {
+        /// Their names.
+        groups: Vec<String>,
+    },
     /// Shards that have a leader, and whose logs this node still applies.
     CatchingUp {
         /// Their names.
@@ -94,8 +99,10 @@ impl NotReady {
             NotReady::Standby { .. } => "standby",
             NotReady::Refused { .. } => "refused",
             NotReady::OneWay { .. } => "one_way",
-            // Alerts of operators expect one code for both.
-            NotReady::NoLeader { .. } | NotReady::CatchingUp { .. } => "no_leader",
+            // Alerts of operators expect one code for all of them.
+            NotReady::NoLeader { .. } | NotReady::Failed { .. } | NotReady::CatchingUp { .. } => {
+                "no_leader"
+            }
         }
     }
 
@@ -125,6 +132,7 @@ impl NotReady {
             NotReady::Refused { reasons, .. } => format!("refused: {}", reasons.join("; ")),
             NotReady::OneWay { links } => links.join("; "),
             NotReady::NoLeader { groups } => format!("no leader: {}", groups.join(" ")),
+            NotReady::Failed { groups } => format!("the replica has failed: {}", groups.join(" ")),
             NotReady::CatchingUp { shards } => format!("catching up: {}", shards.join(" ")),
         }
     }
@@ -155,6 +163,9 @@ impl NotReady {
             NotReady::Refused { next_step, .. } => next_step,
             NotReady::OneWay { .. } => ONE_WAY_STEP,
             NotReady::NoLeader { .. } => NO_MAJORITY,
+            NotReady::Failed { .. } => {
+                "restart this node, and report the panic in its log as a defect"
+            }
             NotReady::CatchingUp { .. } => {
                 "wait: the other nodes serve these shards, and this node applies the entries that it has missed"
             }

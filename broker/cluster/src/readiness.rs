@@ -212,7 +212,12 @@ impl Readiness {
         if lacking.is_empty() {
             return None;
         }
-        let groups = lacking.iter().map(ToString::to_string).collect();
+        let mut groups: Vec<String> = lacking.iter().map(ToString::to_string).collect();
+        let has_failed = |name: &String| self.groups.status(name).is_some_and(|it| it.has_failed);
+        if groups.iter().any(has_failed) {
+            groups.retain(has_failed);
+            return Some(NotReady::Failed { groups });
+        }
         let known = self.kept_out().or_else(|| self.catching_up(&lacking));
         Some(known.unwrap_or(NotReady::NoLeader { groups }))
     }

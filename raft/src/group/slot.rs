@@ -102,7 +102,13 @@ impl GroupSlot {
     pub(super) async fn close_replica(&self) {
         let leader = self.leader_sender.lock().await;
         if let Some((replica, leader)) = self.replica().zip(leader.as_ref()) {
+            let handler = replica.handler.upgrade();
             self.vacate(&replica, leader).await;
+            if let Some(handler) = handler
+                && let Err(error) = handler.data().0.flush_state(&self.name).await
+            {
+                tracing::warn!(group = &*self.name, %error, "Could not flush a closed replica");
+            }
         }
     }
 
@@ -128,11 +134,12 @@ impl GroupSlot {
             return Err(DropError::Member);
         }
         self.vacate(&replica, leader).await;
+        let (store, checks) = handler.data();
         // Only now is it certain that the replica confirms no further entry.
         if replica.takes_part(removed_at) {
-            return Err(DropError::Member);
+            let flushed = store.flush_state(&self.name).await;
+            return Err(flushed.map_or_else(DropError::Storage, |()| DropError::Member));
         }
-        let (store, checks) = handler.data();
         let tombstone = checks.tombstone.next(&checks.log, removed_at);
         let deleted = store.drop_replica(&self.name, tombstone).await;
         deleted.map_err(DropError::Storage)

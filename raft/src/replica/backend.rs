@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use crate::codec::{self, Id, Types};
 use crate::database::space::{Space, SpaceLevel};
-use crate::replica::machine::read_applied;
+use crate::replica::machine::{flush_state, read_applied};
 use crate::replica::snapshot::{self, Piece};
 use crate::replica::stand_in::SimulatedTransfers;
 use crate::runtime;
@@ -49,6 +49,18 @@ impl ReplicaStore {
             ReplicaStore::Disk(storage) => read_applied(storage, group),
             ReplicaStore::Simulated(transfers) => {
                 codec::applied_from_disk(&transfers.replica.position().applied)
+            }
+        }
+    }
+
+    /// Flushes the state of `group`, which has stopped and may be opened again. A replica that is
+    /// opened takes its state for flushed, and purges its log up to there.
+    pub(crate) async fn flush_state(&self, group: &str) -> io::Result<()> {
+        match self {
+            ReplicaStore::Disk(storage) => flush_state(storage, group).await,
+            ReplicaStore::Simulated(transfers) => {
+                transfers.replica.flush_state().await;
+                Ok(())
             }
         }
     }

@@ -411,6 +411,11 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = ConsensusEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        // A node that catches up gets entries faster than it applies them. No truncation runs
+        // beside this call, so the disk has the same entries as the cache.
+        if self.shared().cached_bytes > CACHED_BYTES_MAX {
+            self.trim_cache(u64::MAX)?;
+        }
         let mut entries: Vec<ConsensusEntry> = entries.into_iter().collect();
         for attachment in entries.iter_mut().filter_map(attachment_of) {
             *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));
@@ -467,6 +472,11 @@ impl RaftLogStorage<Types> for LogStore {
 }
 
 impl LogStore {
+    #[cfg(test)]
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.shared().cached_bytes
+    }
+
     /// Drops the cached entries up to `applied` that are on disk. They are rarely read again soon.
     /// An entry is applied when any majority has it, so this node may not have written it yet.
     pub(crate) fn trim_cache(&self, applied: u64) -> io::Result<()> {

@@ -315,23 +315,24 @@ pub(crate) struct Flusher {
     meta: SnapshotMetaOf<Types>,
 }
 
+/// Flushes the state of `group` as soon as the disk has room. A failed flush ends the process.
+pub(super) async fn flush_state(storage: &Storage, group: &str) -> io::Result<()> {
+    let (storage, group) = (storage.clone(), group.to_owned());
+    let flushed = tokio::task::spawn_blocking(move || {
+        let waited = storage.space().wait_until_tables_fit();
+        waited.map_err(io::Error::other)?;
+        storage.flush_state_of(&group).inspect_err(|error| {
+            (storage.inner).failed(&format!("the states could not be flushed: {error}"));
+        })
+    });
+    flushed.await.map_err(io::Error::other)?
+}
+
 impl RaftSnapshotBuilder<Types> for Flusher {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
-        let (storage, group) = (self.storage.clone(), self.group.clone());
-        let flushed = tokio::task::spawn_blocking(move || {
-            let waited = storage.space().wait_until_tables_fit();
-            waited.map_err(io::Error::other)?;
-            io::Result::Ok(storage.flush_state_of(&group))
-        });
-        let flushed = flushed.await.map_err(io::Error::other)??;
-        if let Err(error) = flushed {
-            self.storage
-                .inner
-                .failed(&format!("the states could not be flushed: {error}"));
-            return Err(error);
-        }
+        flush_state(&self.storage, &self.group).await?;
         Ok(Snapshot {
             meta: self.meta.clone(),
             snapshot: SnapshotData::Own,

@@ -318,12 +318,9 @@ mod tests {
     use crate::codec;
     use crate::storage::{Storage, StorageOptions};
 
-    /// openraft pauses after a failure only before it gives out the next append.
-    #[tokio::test]
-    async fn a_member_that_is_away_is_given_up_only_when_there_is_something_for_it() {
-        let folder = tempfile::tempdir().expect("a folder");
+    pub(super) fn absent_member(folder: &tempfile::TempDir) -> MemberClient {
         let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
-        let mut member = MemberClient {
+        MemberClient {
             targets: SnapshotTargets::default(),
             group: "g".into(),
             storage: ReplicaStore::Disk(storage),
@@ -331,20 +328,33 @@ mod tests {
             transport: Transport::alone(NodeId(1)),
             confirmed: AllConfirmed::default(),
             forks: Forks::new("g".into(), Arc::default()),
-        };
-        let option = || RPCOption::new(Duration::from_millis(50));
+        }
+    }
+
+    pub(super) fn empty_append() -> AppendEntriesRequest<Types> {
+        AppendEntriesRequest {
+            vote: codec::vote_from_disk(&v1::Vote::default()),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        }
+    }
+
+    pub(super) fn option() -> RPCOption {
+        RPCOption::new(Duration::from_millis(50))
+    }
+
+    /// openraft pauses after a failure only before it gives out the next append.
+    #[tokio::test]
+    async fn a_member_that_is_away_is_given_up_only_when_there_is_something_for_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut member = absent_member(&folder);
         let nothing = stream::pending::<AppendEntriesRequest<Types>>();
         let mut answers = member.stream_append(nothing, option()).await.expect("open");
         let early = tokio::time::timeout(Duration::from_millis(200), answers.next());
         assert!(early.await.is_err(), "nothing was to be sent");
         drop(answers);
-        let append = AppendEntriesRequest {
-            vote: codec::vote_from_disk(&v1::Vote::default()),
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        let one = stream::iter([append]);
+        let one = stream::iter([empty_append()]);
         let mut answers = member.stream_append(one, option()).await.expect("open");
         assert!(matches!(answers.next().await, Some(Err(_))));
         assert!(answers.next().await.is_none());

@@ -136,9 +136,9 @@ impl RpcTarget {
                 Ok(Response::Transferred(taken.is_ok()))
             }
             // A whole state may need more space than there is.
-            Request::SnapshotBegin(_) if !self.has_room_for_tables() => Err(NO_ROOM.into()),
+            Request::SnapshotBegin(_) if !self.has_room_for_tables() => self.lack_room().await,
             Request::SnapshotChunk(_) | Request::SnapshotEnd(_) if !self.has_room() => {
-                Err(NO_ROOM.into())
+                self.lack_room().await
             }
             Request::SnapshotBegin(begin) => self.begin(begin).await,
             Request::SnapshotChunk(chunk) => self.chunk(chunk).await,
@@ -159,6 +159,12 @@ impl RpcTarget {
             return transfer;
         }
         TransferLeaderRequest::new(*transfer.from_leader(), *transfer.to_node_id(), None)
+    }
+
+    /// Refuses a snapshot, and deletes the part that has come, which may be what fills the disk.
+    async fn lack_room(&self) -> Result<Response, RpcFailure> {
+        *self.incoming.lock().await = None;
+        Err(NO_ROOM.into())
     }
 
     fn has_room_for_tables(&self) -> bool {

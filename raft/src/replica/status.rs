@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_proto::NodeId;
 use openraft::RaftMetrics;
+use openraft::errors::Fatal;
 
 use crate::codec::Types;
 
@@ -14,6 +15,8 @@ use crate::codec::Types;
 pub struct GroupStatus {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
+    /// Whether the replica has stopped for good, as after a panic in `apply`.
+    pub has_failed: bool,
     /// The current term.
     pub term: u64,
     /// The last entry of this node's log.
@@ -62,8 +65,11 @@ impl GroupStatus {
                 .map(|(id, matched)| (NodeId(*id), matched.map(|matched| matched.index())))
                 .collect()
         });
+        let has_failed = !matches!(metrics.running_state, Ok(()) | Err(Fatal::Stopped));
         GroupStatus {
-            leader: metrics.current_leader.map(NodeId),
+            // The last metrics of a failed replica still name its leader.
+            leader: metrics.current_leader.filter(|_| !has_failed).map(NodeId),
+            has_failed,
             term: metrics.current_term,
             last_index: metrics.last_log_index.unwrap_or_default(),
             committed_index: metrics.local_committed.map_or(0, |id| id.index()),

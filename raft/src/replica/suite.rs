@@ -175,15 +175,39 @@ async fn log_tables_keep_to_what_openraft_demands() {
 }
 
 fn entry(index: u64) -> codec::ConsensusEntry {
+    entry_with(index, "command".into())
+}
+
+fn entry_with(index: u64, command: bytes::Bytes) -> codec::ConsensusEntry {
     let stored = v1::Entry {
         log_id: Some(v1::LogId {
             term: 1,
             node: 1,
             index,
         }),
-        payload: Some(v1::entry::Payload::Command("command".into())),
+        payload: Some(v1::entry::Payload::Command(command)),
     };
     codec::entry_from_disk(stored).expect("valid")
+}
+
+/// A node that was away gets the log faster than it applies it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entries_that_wait_to_be_applied_leave_the_memory_when_they_are_on_disk() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let disk = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let mut log = LogStore::open(&disk, GROUP).expect("opens");
+    let command = bytes::Bytes::from(vec![7; 4 << 20]);
+    let large = |index| entry_with(index, command.clone());
+    let vote = codec::vote_from_disk(&v1::Vote::default());
+    for index in 0..12 {
+        let appended = log.append([large(index)], IOFlushed::noop());
+        appended.await.expect("submitted");
+        // This waits for the disk.
+        log.save_vote(&vote).await.expect("written");
+    }
+    assert!(log.cached_bytes() <= 36 << 20, "{}", log.cached_bytes());
+    let read = log.entries(0, 12, usize::MAX).expect("read");
+    assert!(read.into_iter().eq((0..12).map(large)));
 }
 
 /// The other voters commit entries while the disk of this node stalls.

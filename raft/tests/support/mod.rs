@@ -49,6 +49,7 @@ pub fn store_options() -> StorageOptions {
 pub struct Record {
     count: u64,
     restorations: Arc<Restorations>,
+    panics: Arc<AtomicBool>,
 }
 
 /// How often a state was read, at the start and after snapshots.
@@ -63,6 +64,7 @@ impl StateMachine for Record {
     type Reply = u64;
 
     fn apply(&mut self, entries: &[Committed], writes: &mut StateWrites) -> Vec<u64> {
+        assert!(!self.panics.load(Ordering::Relaxed), "a planted defect");
         entries
             .iter()
             .map(|entry| {
@@ -111,6 +113,8 @@ pub struct Node {
     pub transport: Transport,
     pub group: Group<Record>,
     pub restorations: Arc<Restorations>,
+    /// Makes `apply` panic.
+    pub panics: Arc<AtomicBool>,
 }
 
 impl Node {
@@ -249,6 +253,7 @@ impl Cluster {
         };
         let record = Record::default();
         let restorations = Arc::clone(&record.restorations);
+        let panics = Arc::clone(&record.panics);
         let group = Group::open(&storage, GROUP, &options, record, &transport, init)
             .await
             .expect("opens");
@@ -258,6 +263,7 @@ impl Cluster {
             transport,
             group,
             restorations,
+            panics,
         };
         self.nodes.insert(id, node);
     }

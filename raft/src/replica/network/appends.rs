@@ -43,6 +43,9 @@ pub(super) struct Appends<'s, S> {
     input: Option<S>,
     inflight: VecDeque<Inflight>,
     bytes: usize,
+    /// The error of an append that could not be sent. The answers to the earlier ones come first,
+    /// or the leader would send their entries again, into the same full queue.
+    unsent: Option<RPCError<Types>>,
 }
 
 impl<'s, S> Appends<'s, S> {
@@ -54,6 +57,7 @@ impl<'s, S> Appends<'s, S> {
             input: Some(input),
             inflight: VecDeque::new(),
             bytes: 0,
+            unsent: None,
         }
     }
 }
@@ -82,15 +86,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                         .await;
                     return Some(self.settle(answered));
                 }
-                (None, None) => return None,
+                (None, None) => return self.unsent.take().map(Err),
             };
             let Some(request) = request else {
                 self.input = None;
                 continue;
             };
             if let Err(error) = self.send(&request).await {
-                self.end();
-                return Some(Err(error));
+                (self.input, self.unsent) = (None, Some(error));
             }
         }
     }
@@ -157,8 +160,40 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
     }
 
     fn end(&mut self) {
-        self.input = None;
+        (self.input, self.unsent) = (None, None);
         self.inflight.clear();
         self.bytes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use parking_lot::Mutex;
+
+    use super::super::tests::{absent_member, empty_append, option};
+    use super::*;
+    use crate::codec::messages::append_response_to_wire;
+
+    #[tokio::test]
+    async fn the_appends_before_one_that_finds_the_queue_full_get_their_answers() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let member = absent_member(&folder);
+        let input = futures::stream::iter([empty_append(), empty_append(), empty_append()]);
+        let mut appends = Appends::new(&member, input, option());
+        let queued = Arc::new(Mutex::new(None));
+        let queue = Arc::clone(&queued);
+        appends.link = Some(Link::simulated(Box::new(move |_, answer| {
+            let mut queue = queue.lock();
+            queue.is_none() && queue.replace(answer).is_none()
+        })));
+        assert!(appends.next().now_or_never().is_none(), "it has given up");
+        let body = Some(append_response_to_wire(&AppendEntriesResponse::Success));
+        let answer = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
+        let first = queued.lock().take().expect("one append is queued");
+        first.send(answer).expect("it is awaited");
+        assert!(matches!(appends.next().await, Some(Ok(Ok(_)))));
+        assert!(matches!(appends.next().await, Some(Err(_))));
+        assert!(appends.next().await.is_none());
     }
 }
