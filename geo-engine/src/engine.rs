@@ -130,6 +130,8 @@ pub struct GeoEngine {
     infers_unseen: bool,
     /// See [`GeoEngine::use_long_ids`].
     uses_long_ids: bool,
+    /// See [`GeoEngine::set_clock_lag`].
+    clock_lag_ms: i64,
 }
 
 impl GeoEngine {
@@ -156,6 +158,7 @@ impl GeoEngine {
             reports_every_exit: false,
             infers_unseen: false,
             uses_long_ids: false,
+            clock_lag_ms: 0,
         }
     }
 
@@ -199,6 +202,12 @@ impl GeoEngine {
     /// the fence does not apply in the new region of the device, as in release 0.1.
     pub fn report_every_exit(&mut self, every: bool) {
         self.reports_every_exit = every;
+    }
+
+    /// Sets the time by which the log's clock is behind the wall clocks. Devices have wall clocks,
+    /// so their present fixes are that much later than the log's clock.
+    pub fn set_clock_lag(&mut self, lag_ms: i64) {
+        self.clock_lag_ms = lag_ms;
     }
 
     /// The current fences.
@@ -308,7 +317,7 @@ impl GeoEngine {
     pub fn remove_device(&mut self, device: &str) {
         self.set_aside(device);
         if let Some(tracked) = self.devices.remove(device) {
-            self.runs.remove(tracked.device.presence.carriers());
+            self.unlist(device, &tracked);
         }
         self.released.remove(device);
         self.unplaced.remove(device);
@@ -395,7 +404,7 @@ impl GeoEngine {
         }
         let replaced = self.devices.insert(device.into(), Tracked::new(state));
         if let Some(replaced) = replaced {
-            self.runs.remove(replaced.device.presence.carriers());
+            self.unlist(device, &replaced);
         }
         self.released.remove(device);
         self.unplaced.remove(device);

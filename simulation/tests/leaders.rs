@@ -1,12 +1,14 @@
 //! Transfers of the leadership, in simulated time.
 
 use futures::FutureExt as _;
+use meridian_base::clock::wall_ms;
 use meridian_proto::NodeId;
 use meridian_shard::META_GROUP;
+use meridian_simulation::layout::Layout;
 use meridian_simulation::sim::{MS, SECOND, Sim, SimRuntime};
 
-use crate::support::failovers::{call, leader, wait};
-use crate::support::{WAIT_MAX, environment};
+use crate::support::failovers::{REGION, call, leader, wait};
+use crate::support::{WAIT_MAX, environment, environment_with};
 
 #[test]
 fn a_restarted_node_takes_over_an_idle_group_without_an_election_timeout() {
@@ -63,4 +65,43 @@ fn a_probe_outlasts_a_transfer_of_the_leadership_but_not_the_loss_of_the_majorit
     }
     assert_eq!(probe_when_unready(), Some("no_leader"));
     cluster.end();
+}
+
+#[test]
+fn a_node_that_has_applied_an_old_entry_last_does_not_set_the_time_of_the_log_back() {
+    for is_restarted in [false, true] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let cluster = environment_with(&sim, Layout::with_region(REGION)).cluster;
+        let first = leader(&cluster, REGION);
+        let (id, away) = (first.id.0, cluster.others(first.id.0).next().unwrap());
+        let pause = |time| sim.run_until(sim.now() + time, || false);
+        match is_restarted {
+            true => cluster.crash(away),
+            false => cluster.others(away).for_each(|other| {
+                cluster.network.cut(other, away);
+                cluster.network.cut(away, other);
+            }),
+        }
+        let node = first.clone();
+        call(&sim, id, async move {
+            node.shards.named(REGION).unwrap().drained().await.unwrap();
+        });
+        pause(20 * SECOND);
+        match is_restarted {
+            true => cluster.start(away),
+            false => cluster.network.restore_links(),
+        }
+        pause(5 * SECOND);
+        call(&sim, id, async move {
+            let group = &first.shards.named(REGION).unwrap().group;
+            group.transfer_leader(NodeId(away)).await.unwrap();
+        });
+        let next = cluster.node(away).unwrap();
+        let lag_ms = call(&sim, away, async move {
+            wall_ms() - next.shards.named(REGION).unwrap().leader.log_ms()
+        });
+        assert!(lag_ms < 100, "restarted: {is_restarted}; {lag_ms} ms");
+        cluster.end();
+    }
 }

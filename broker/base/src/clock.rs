@@ -37,6 +37,9 @@ pub struct Clocks {
     since: Instant,
 }
 
+/// The lag in the entries of release 0.3, which does not write it.
+const UNKNOWN_LAG: u32 = 0;
+
 /// This node's clock is the only one.
 const ALONE: i64 = i64::MIN;
 
@@ -71,9 +74,14 @@ impl Clocks {
     /// Current time in epoch milliseconds, by the median at the last report of another node. All
     /// nodes measure the age of messages with it.
     pub fn message_ms(&self) -> i64 {
+        self.shared_ms().unwrap_or_else(wall_ms)
+    }
+
+    /// The same, but `None` before another node has reported its clock.
+    fn shared_ms(&self) -> Option<i64> {
         match self.agreed_ms.load(Ordering::Acquire) {
-            ALONE => wall_ms(),
-            began_ms => self.passed_ms().saturating_add(began_ms),
+            ALONE => None,
+            began_ms => Some(self.passed_ms().saturating_add(began_ms)),
         }
     }
 
@@ -116,8 +124,10 @@ fn middle(times_ms: impl Iterator<Item = i64>) -> i64 {
 pub struct LeaderClock {
     clocks: Arc<Clocks>,
     last_ms: i64,
-    /// When `last_ms` was stamped; `None` before the first stamp, or if another leader made it.
+    /// When the log had the time `last_ms`; `None` while that is unknown.
     last: Option<Instant>,
+    /// While `last` is unknown: the lag of the entry with the stamp `last_ms`.
+    applied_lag_ms: u32,
     /// Another node leads: its stamps count, and this node's wall clock does not.
     follows: bool,
 }
@@ -131,6 +141,7 @@ impl LeaderClock {
             clocks,
             last_ms: log_ms,
             last: None,
+            applied_lag_ms: UNKNOWN_LAG,
             follows: false,
         }
     }
@@ -147,6 +158,11 @@ impl LeaderClock {
     /// passed.
     pub fn follow(&mut self) {
         self.follows = true;
+        if self.last.is_none()
+            && let Some(age_ms) = self.age_ms(self.last_ms, self.applied_lag_ms)
+        {
+            (self.last_ms, self.last) = (self.last_ms + age_ms, Some(runtime::now()));
+        }
     }
 
     /// This node leads: its own stamps count.
@@ -154,24 +170,41 @@ impl LeaderClock {
         self.follows = false;
     }
 
-    /// An entry with the stamp `stamp_ms` was applied. This clock continues from the stamps of
-    /// another leader.
+    /// An entry with the stamp `stamp_ms` was applied, which was `lag_ms` behind the wall clocks.
+    /// This clock continues from the stamps of another leader.
     ///
     /// A leader's own stamp comes back later than it was made, and must not consume the time that
     /// has passed since. 0 means a log without stamps: continuing from 0 would let half a century
     /// pass when the next node leads.
-    pub fn observe(&mut self, stamp_ms: i64) {
+    pub fn observe(&mut self, stamp_ms: i64, lag_ms: u32) {
         // An entry without a stamp, such as the first one of a leader, repeats the last stamp. The
         // time since then has passed.
         if stamp_ms == 0 || stamp_ms == self.last_ms && self.last.is_some() {
             return;
         }
-        if self.follows || stamp_ms > self.last_ms {
-            self.last_ms = stamp_ms;
-            if self.follows || self.last.is_some() {
-                self.last = Some(runtime::now());
-            }
+        if self.follows || stamp_ms > self.last_ms && self.last.is_some() {
+            let age_ms = self.age_ms(stamp_ms, lag_ms).unwrap_or(0);
+            (self.last_ms, self.last) = (stamp_ms + age_ms, Some(runtime::now()));
+        } else if stamp_ms > self.last_ms {
+            (self.last_ms, self.applied_lag_ms) = (stamp_ms, lag_ms);
         }
+    }
+
+    /// The time since another leader has made a stamp, if that is known. A node that was away, or
+    /// is behind, applies old entries, and must not take their time back when it leads.
+    fn age_ms(&self, stamp_ms: i64, lag_ms: u32) -> Option<i64> {
+        let made_ms = stamp_ms.saturating_add(lag_ms.into());
+        let by_wall_clocks = self.clocks.shared_ms()?.saturating_sub(made_ms);
+        let age_ms = match self.last {
+            // The wall clocks may have jumped since.
+            Some(last) => {
+                let passed = i64::try_from(runtime::since(last).as_millis()).unwrap_or(i64::MAX);
+                by_wall_clocks.min((self.last_ms - stamp_ms).saturating_add(passed))
+            }
+            None if lag_ms == UNKNOWN_LAG => return None,
+            None => by_wall_clocks,
+        };
+        Some(age_ms.max(0))
     }
 
     /// The stamp that an entry would get now, epoch milliseconds.
@@ -185,12 +218,12 @@ impl LeaderClock {
         next_stamp(self.last_ms, passed, now_ms).0
     }
 
-    /// The time by which the last stamp is behind the wall clocks, milliseconds. Each change of the
-    /// leader can add to it.
+    /// The time by which the last stamp is behind the wall clocks, milliseconds; at least 1. It
+    /// grows when they jump forward.
     #[must_use]
     pub fn lag_ms(&self) -> u32 {
         let lag_ms = self.clocks.message_ms().saturating_sub(self.last_ms);
-        u32::try_from(lag_ms.max(0)).unwrap_or(u32::MAX)
+        u32::try_from(lag_ms.max(i64::from(UNKNOWN_LAG) + 1)).unwrap_or(u32::MAX)
     }
 
     /// The next stamp, epoch milliseconds.
@@ -234,6 +267,7 @@ mod tests {
     use super::{Clocks, LeaderClock, middle, next_stamp, wall_ms};
 
     const HOUR: i64 = 3_600_000;
+    const LAG: u32 = HOUR as u32;
 
     #[test]
     fn a_wrong_clock_is_outvoted() {
@@ -264,7 +298,7 @@ mod tests {
         // This node's clock is an hour ahead of the others'.
         let log_ms = wall_ms() - HOUR - 10_000;
         let mut clock = LeaderClock::new(Arc::clone(&clocks), 0);
-        clock.observe(log_ms);
+        clock.observe(log_ms, 0);
         clocks.record(NodeId(2), wall_ms() - HOUR);
         assert!(!clock.knows_time(), "one against one");
         clocks.record(NodeId(3), wall_ms() - HOUR);
@@ -282,7 +316,7 @@ mod tests {
         let mut clock = LeaderClock::new(clocks, 0);
         assert!(!clock.knows_time());
         clock.follow();
-        clock.observe(wall_ms() - HOUR);
+        clock.observe(wall_ms() - HOUR, 0);
         assert!(clock.knows_time());
         assert!(clock.stamp() < wall_ms() - HOUR / 2);
     }
@@ -291,7 +325,7 @@ mod tests {
     fn a_new_leader_begins_with_the_wall_clocks_if_the_previous_leader_stamped_nothing() {
         let mut clock = LeaderClock::new(Arc::default(), 0);
         clock.follow();
-        clock.observe(0);
+        clock.observe(0, 0);
         clock.lead();
         let stamp = clock.stamp();
         assert!((stamp - wall_ms()).abs() < 5000, "{stamp}");
@@ -301,10 +335,10 @@ mod tests {
     fn a_new_leader_continues_from_the_stamps_of_the_previous_leader_not_its_own_clock() {
         let led = wall_ms();
         let mut clock = LeaderClock::new(Arc::default(), led + HOUR);
-        clock.observe(led);
+        clock.observe(led, 0);
         assert!(clock.stamp() >= led + HOUR, "of the past");
         clock.follow();
-        clock.observe(led);
+        clock.observe(led, 0);
         let stamp = clock.stamp();
         assert!((led..led + HOUR / 2).contains(&stamp), "{stamp}");
     }
@@ -313,25 +347,53 @@ mod tests {
     fn an_entry_without_a_stamp_does_not_take_back_an_idle_time() {
         let (mut clock, stamp_ms) = (LeaderClock::new(Arc::default(), 0), wall_ms() - HOUR);
         clock.follow();
-        clock.observe(stamp_ms);
+        clock.observe(stamp_ms, 0);
         std::thread::sleep(std::time::Duration::from_millis(30));
-        clock.observe(stamp_ms);
+        clock.observe(stamp_ms, 0);
         clock.lead();
-        assert!(clock.stamp() >= stamp_ms + 30);
+        assert!((30..HOUR / 2).contains(&(clock.stamp() - stamp_ms)));
+    }
+
+    #[test]
+    fn an_old_entry_takes_no_time_back_and_a_lag_of_the_log_stays() {
+        let now_ms = wall_ms();
+        // The hours by which the first stamp lags. The entries have their age in hours, and come
+        // before and after the node has caught up.
+        let lag_after = |missed: &[(i64, u32)], followed: &[(i64, u32)]| {
+            let clocks = Arc::new(Clocks::default());
+            clocks.record(NodeId(2), wall_ms());
+            let mut clock = LeaderClock::new(clocks, 0);
+            let apply = |clock: &mut LeaderClock, entries: &[(i64, u32)]| {
+                for (at, (age, lag_ms)) in (0..).zip(entries) {
+                    clock.observe(now_ms - age * HOUR + 1000 * at, *lag_ms);
+                }
+            };
+            apply(&mut clock, missed);
+            clock.follow();
+            apply(&mut clock, followed);
+            clock.lead();
+            (now_ms - clock.stamp() + HOUR / 2) / HOUR
+        };
+        assert_eq!(lag_after(&[], &[(1, 1)]), 0);
+        assert_eq!(lag_after(&[], &[(3, LAG)]), 1);
+        assert_eq!(lag_after(&[(3, LAG)], &[]), 1);
+        assert_eq!(lag_after(&[(3, 0)], &[]), 0, "its age is unknown");
+        assert_eq!(lag_after(&[], &[(1, 0)]), 1, "release 0.3 leads");
+        assert_eq!(lag_after(&[], &[(1, LAG), (1, 1)]), 1, "the clocks jump");
     }
 
     #[test]
     fn applying_its_own_entries_takes_no_time_from_a_leader() {
         let mut clock = LeaderClock::new(Arc::default(), 0);
         clock.follow();
-        clock.observe(wall_ms());
+        clock.observe(wall_ms(), 0);
         clock.lead();
         let begun = clock.stamp();
         let entries: i64 = 20;
         for _ in 0..entries {
             let stamp = clock.stamp();
             std::thread::sleep(std::time::Duration::from_millis(5));
-            clock.observe(stamp);
+            clock.observe(stamp, 0);
         }
         let passed = clock.stamp() - begun;
         assert!(passed >= 5 * entries, "{passed} ms");

@@ -11,7 +11,7 @@ use meridian_settings::units::{DAY, DURATION, METRES, PERCENT, SECOND, SPEED};
 use meridian_settings::{Key, SettingsReader, keys, region_mistake};
 use meridian_shard::log;
 
-/// The largest `geo.max_future`: the time of a logged fix is never later than the log's time by
+/// The largest `geo.max_future`: the time of a logged fix is never later than the wall clocks by
 /// more than this.
 const FUTURE_MARGIN_MAX: Duration = DAY;
 /// The default of `geo.input`.

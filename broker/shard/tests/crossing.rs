@@ -9,7 +9,7 @@ use meridian_shard::{
 };
 use proptest::prelude::*;
 
-use crate::support::entry;
+use crate::support::{self, entry, events_of};
 
 const DEVICE: &str = "truck";
 const START_MS: i64 = 1_800_000_000_000;
@@ -585,4 +585,64 @@ fn devices_of_one_name_in_two_regions_are_two_if_that_is_set() {
         texts.last().expect("told").starts_with("geofenceExit"),
         "{texts:?}"
     );
+}
+
+/// Seconds from the start of [`events_of`] to that of these tests, which is at 8:00.
+const START_S: i64 = (START_MS - support::START_MS) / 1000;
+
+/// A shard whose device has parked for ten minutes, and then got the region `south` without a fix
+/// there. The fence `yard` has these properties.
+fn parked_in_the_south(properties: &str) -> Shard {
+    let settings = log::Settings {
+        stops: Some(log::StopRules {
+            radius_m: 50.0,
+            after_ms: 60_000,
+        }),
+        infers_unseen: true,
+        ..settings()
+    };
+    let mut shard = Shard::new("fi", settings);
+    shard.put_fence(2, "yard", properties);
+    shard.publish("north", &[fix(0, 0)]);
+    let tick = Body::Tick(log::Tick::default());
+    events_of(&mut shard.state, &mut shard.store, START_S + 600, tick);
+    let set = log::SetRegion {
+        device: DEVICE.to_owned(),
+        region: "south".to_owned(),
+        last_ms: START_MS,
+    };
+    assert_eq!(shard.apply(Body::SetRegion(set)), Reply::Done);
+    shard
+}
+
+/// Checks that a replica which starts now has the same events as `shard` in the next hours.
+fn assert_restored_replica_agrees(shard: &mut Shard) {
+    let mut store = shard.store.clone();
+    let mut restored = ShardState::restore("fi", FenceCatalog::default(), &store);
+    for hour in 1..6 {
+        let after_s = START_S + 3600 * hour;
+        let tick = || Body::Tick(log::Tick::default());
+        let events = events_of(&mut shard.state, &mut shard.store, after_s, tick());
+        assert_eq!(
+            events_of(&mut restored, &mut store, after_s, tick()),
+            events
+        );
+        shard.events.extend(events);
+    }
+}
+
+#[test]
+fn a_restored_replica_reports_the_exit_of_a_silent_device_from_a_fence_of_its_former_region() {
+    let mut shard = parked_in_the_south(r#""regions":["north"],"dwell_s":1800"#);
+    assert_restored_replica_agrees(&mut shard);
+    let exit = shard.alerts_of("yard").pop().unwrap();
+    assert!(exit.starts_with("geofenceExit"), "{exit}");
+}
+
+#[test]
+fn the_hours_of_a_fence_in_the_new_region_of_a_silent_device_count_on_all_replicas() {
+    let yard = r#""regions":["south"],"schedule":{"hours":["11:00-23:00"]}"#;
+    let mut shard = parked_in_the_south(yard);
+    assert_restored_replica_agrees(&mut shard);
+    assert_eq!(shard.alerts_of("yard").len(), 1);
 }

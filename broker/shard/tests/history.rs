@@ -36,6 +36,8 @@ struct Fleet {
     meta: MetaState,
     meta_store: MemoryStore,
     now_ms: i64,
+    /// The time by which the wall clocks are ahead of `now_ms`.
+    lag_ms: u32,
     /// The events of both shards, in the order of their entries.
     events: Vec<event::Body>,
 }
@@ -52,6 +54,7 @@ impl Fleet {
             meta: MetaState::default(),
             meta_store: MemoryStore::default(),
             now_ms,
+            lag_ms: 0,
             events: Vec::new(),
         };
         let move_facts = log::MetaEntry {
@@ -85,7 +88,11 @@ impl Fleet {
             store,
             outdated: Default::default(),
         };
-        let mut applied = state.apply(entry(self.now_ms, None, body), writes, &mut effects);
+        let lagging = log::Entry {
+            lag_ms: self.lag_ms,
+            ..entry(self.now_ms, None, body)
+        };
+        let mut applied = state.apply(lagging, writes, &mut effects);
         if state.history_days().lack_versions() {
             let body = Body::ChangeHistory(log::ChangeHistory {
                 begins_versions: true,
@@ -172,7 +179,7 @@ impl Fleet {
             resend: false,
             is_exactly_once: false,
             must_log: false,
-            now_ms: self.now_ms,
+            now_ms: self.now_ms + i64::from(self.lag_ms),
             max_future_ms: 120_000,
         };
         for fixes in admission.admit(state, arrival).commands {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
-use super::GeoEngine;
+use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
 use crate::fix::Fix;
 use crate::presence::{FixConnection, Lapse, Presence, PresenceRules};
@@ -243,6 +243,16 @@ impl GeoEngine {
         tracked.device.presence.since_ms(lapse)
     }
 
+    /// Forgets the connections and the silences of a state that has left the engine.
+    pub(super) fn unlist(&mut self, device: &str, tracked: &Tracked) {
+        self.runs.remove(tracked.device.presence.carriers());
+        for (silent, noted_ms) in self.silences.0.iter_mut().zip(tracked.noted) {
+            if let Some(noted_ms) = noted_ms {
+                silent.remove(&(noted_ms, device.into()));
+            }
+        }
+    }
+
     /// Lists the device so that it is examined in time. After a fix it stays at its old time, and
     /// is moved when that time is due, so that a fix costs no search.
     pub(super) fn schedule(&mut self, device: &str) {
@@ -477,5 +487,23 @@ mod tests {
         assert_eq!(engine.next_absence_ms(i64::MAX), Some(110));
         engine.set_presence_rules(PresenceRules::default());
         assert_eq!(engine.next_absence_ms(i64::MAX), None);
+    }
+
+    /// No later search would remove it from the list of a rule that is off.
+    #[test]
+    fn a_device_that_has_left_the_engine_is_not_listed_as_silent() {
+        let mut engine = engine();
+        let listed = |engine: &GeoEngine| engine.silences.0.iter().flatten().count();
+        observe_fix(&mut engine, "released", 0);
+        observe_fix(&mut engine, "removed", 0);
+        assert!(listed(&engine) > 0);
+        let to = HandoverTarget {
+            shard: "s",
+            region: "s",
+            erasures: 0,
+        };
+        assert!(engine.release("released", 0, to, None));
+        engine.remove_device("removed");
+        assert_eq!(listed(&engine), 0);
     }
 }

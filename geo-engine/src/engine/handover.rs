@@ -170,7 +170,7 @@ impl GeoEngine {
         }
         self.set_aside(device);
         if let Some(tracked) = self.devices.remove(device) {
-            self.runs.remove(tracked.device.presence.carriers());
+            self.unlist(device, &tracked);
             let released = Released {
                 moves,
                 to: to.shard.into(),
@@ -259,6 +259,7 @@ impl GeoEngine {
         if let Some(proximity) = self.proximity.as_mut().filter(|_| !tracked.is_aside) {
             proximity.put(device, region, state.reported);
         }
+        self.note_step(device);
     }
 
     /// The devices that were released here and not yet confirmed by their new shard, sorted.

@@ -108,7 +108,7 @@ impl GeoEngine {
         resend: bool,
         now_ms: i64,
     ) -> Observation {
-        if let Some(reason) = self.unusable(fix, now_ms) {
+        if let Some(reason) = self.unusable(fix, now_ms.saturating_add(self.clock_lag_ms)) {
             return Observation::nothing(Class::Rejected(reason));
         }
         let counts_messages = self.stop_rules.is_some();

@@ -188,7 +188,8 @@ impl GeoEngine {
                     speed_mps: None,
                     previous: None,
                     change: self.fence_change.as_ref(),
-                    reports_every_exit: self.reports_every_exit,
+                    // The flag of the last fix is not stored, so a restored replica would lack it.
+                    reports_every_exit: true,
                     silence: Some(silence_of(state)),
                 };
                 let subject = VisitDevice::of(name, &state.region, step.ts_ms);

@@ -405,7 +405,8 @@ pub(crate) async fn follow(
             admission.lock().forget_pending();
         }
         let follower = watch.borrow().is_some_and(|leader| leader != node);
-        if !leads && !follows && follower {
+        // Before it has caught up, a replica does not know how much of the log it lacks.
+        if !leads && !follows && follower && leading.has_caught_up() {
             let status = group.status();
             if status.applied_index >= status.committed_index {
                 clock.lock().follow();

@@ -160,8 +160,11 @@ impl StateMachine for ShardMachine {
                 }
             }
         }
-        let now_ms = state.lock().now_ms();
-        self.clock.lock().observe(now_ms);
+        let (now_ms, lag_ms) = {
+            let state = state.lock();
+            (state.now_ms(), state.lag_ms())
+        };
+        self.clock.lock().observe(now_ms, lag_ms);
         if let Some(begun) = begun {
             let shard = state.lock().shard().to_owned();
             spans::applied(begun, &shard, &effects);

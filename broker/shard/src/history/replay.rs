@@ -53,6 +53,8 @@ impl<'a> TrackReplay<'a> {
     ) -> Self {
         let mut engine = judging_engine(settings);
         engine.report_every_exit(true);
+        // No point of a track was in the future when it came, though the log's clock may lag.
+        engine.set_clock_lag(i64::MAX);
         engine.set_fences(fences.index(start.fences_revision));
         let has_state = engine.restore_device(device, &start.state).is_ok();
         let last = engine.last_fix(device);

@@ -117,6 +117,12 @@ impl ShardState {
         engine.compare_all_neighbours(fixes.compare_all_neighbours);
         engine.keep_tenants_apart(self.settings.devices_by_tenant);
         engine.report_every_exit(fixes.report_every_exit);
+        engine.set_clock_lag(match self.lag_ms {
+            _ if !self.settings.infers_unseen => 0,
+            // The lag is larger than the field.
+            u32::MAX => i64::MAX,
+            lag_ms => lag_ms.into(),
+        });
     }
 
     fn has_part(&self, key: &str, part: u64, is_slice: bool) -> bool {

@@ -130,6 +130,12 @@ impl ShardState {
         self.now_ms
     }
 
+    /// See [`log::Entry::lag_ms`], for the last entry that this run has applied.
+    #[must_use]
+    pub fn lag_ms(&self) -> u32 {
+        self.lag_ms
+    }
+
     /// The offset that the next event will have.
     #[must_use]
     pub fn next_offset(&self) -> Offset {

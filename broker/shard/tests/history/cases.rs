@@ -403,3 +403,22 @@ fn a_search_by_place_leaves_out_a_device_that_was_there_at_another_time_of_the_h
     };
     assert_eq!([5, 20, 40].map(is_found), [false, true, false]);
 }
+
+/// The wall clocks have jumped forward, as when a suspended machine wakes up.
+#[test]
+fn present_positions_are_judged_and_repaired_while_the_time_of_the_log_lags() {
+    let mut fleet = begun(DEFAULT_RULES, &[fence("gate", (10, 12), "")]);
+    let settings = log::Settings {
+        max_future_ms: 120_000,
+        ..*fleet.shards[0].state.settings()
+    };
+    fleet.apply(0, Body::Settings(settings));
+    fleet.lag_ms = 40 * 60_000;
+    fleet.send("truck", &drive(40..41));
+    assert_eq!(fleet.points("truck").len(), 2);
+    fleet.send("truck", &drive(1..40));
+    fleet.repair_once();
+    assert_eq!(visits(&fleet), ["10 Enter gate", "13 Exit gate"]);
+    fleet.send("truck", &drive(43..44));
+    assert_eq!(fleet.points("truck").len(), 41, "it is in the future");
+}
