@@ -302,7 +302,7 @@ fn regions(
     membership: &Membership,
 ) -> RegionShards {
     let (groups, vitals) = (&links.groups, &links.vitals);
-    region_questions::register(&groups.shards);
+    region_questions::register(&groups.shards, &replicas.tracking.sink_topics);
     RegionShards {
         groups: Arc::clone(groups),
         placer: Arc::new(GroupPlacer {
@@ -321,6 +321,7 @@ fn regions(
             shards: Arc::clone(&groups.shards),
             transport: groups.transport.clone(),
             is_removed: Arc::clone(&membership.is_removed),
+            is_stopping: AtomicBool::new(false),
             space: vitals.space().clone(),
             other_disks: Mutex::default(),
         }),

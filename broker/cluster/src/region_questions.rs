@@ -2,8 +2,11 @@
 //!
 //! `region moves, region removal ─► **questions** ─► a replica of the shard`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_core::agreed::SinkTopics;
+use meridian_core::router::topic;
 use meridian_core::shards::{Question, Respondent, Shard, Shards, Unanswered};
 use meridian_proto::cluster::v1;
 use meridian_shard::{Contents, Offset, log};
@@ -14,11 +17,13 @@ const PART_BYTES: usize = 1 << 20;
 const EVENTS_READ: usize = 512;
 
 /// Answers these questions for other nodes.
-pub(super) fn register(shards: &Shards) {
+pub(super) fn register(shards: &Shards, sink_topics: &Arc<SinkTopics>) {
     shards.questions.register(RegionProgress);
     shards.questions.register(RegionExport);
     shards.questions.register(RegionContents);
-    shards.questions.register(SinkEvents);
+    shards
+        .questions
+        .register(SinkEvents(Arc::clone(sink_topics)));
 }
 
 /// The seals and imports of a shard. Unlike the outline on this node, they show each command for
@@ -51,15 +56,17 @@ pub(super) async fn contents(shards: &Shards, shard: &Shard) -> Result<Contents,
     })
 }
 
-/// Whether the event log of a shard has positions or alerts from offset `from` on.
+/// Whether the event log of a shard has events for sinks from offset `from` on.
 pub(super) async fn has_events_for_sinks(
     shards: &Shards,
     shard: &Shard,
+    sink_topics: &Arc<SinkTopics>,
     Offset(mut from): Offset,
 ) -> Result<bool, Unanswered> {
+    let question = SinkEvents(Arc::clone(sink_topics));
     loop {
         let query = v1::SinkEventsQuery { from };
-        let answer = shards.ask(shard, &SinkEvents, query, Respondent::Replica);
+        let answer = shards.ask(shard, &question, query, Respondent::Replica);
         let answer = answer.await?;
         let Some(next) = answer.next else {
             return Ok(answer.found);
@@ -134,7 +141,7 @@ impl Question for RegionContents {
     }
 }
 
-struct SinkEvents;
+struct SinkEvents(Arc<SinkTopics>);
 
 impl Question for SinkEvents {
     const NAME: &'static str = "sink_events";
@@ -159,8 +166,12 @@ impl Question for SinkEvents {
         let events = events.ok_or("it has no replica of the shard")?;
         let events = events.map_err(|error| format!("could not read the event log: {error}"))?;
         let is_for_sinks = |event: &log::Event| {
-            use log::event::Body::{Alert, Position};
-            matches!(event.body, Some(Position(_) | Alert(_)))
+            use log::event::Body::{Alert, Correction, Figures, Message, Position, Returned};
+            match &event.body {
+                Some(Position(_) | Alert(_) | Correction(_) | Figures(_)) => true,
+                Some(Message(message)) => topic(&message.topic).is_some_and(|it| self.0.wants(&it)),
+                Some(Returned(_)) | None => false,
+            }
         };
         let found = events.iter().any(|(_, event)| is_for_sinks(event));
         let next = events.last().map(|(last, _)| last.next());

@@ -57,7 +57,7 @@ pub enum NotRemoved {
         contents: Contents,
     },
     /// A sink would lose events.
-    #[error("region {region} still has positions or alerts: {needed}")]
+    #[error("region {region} still has positions, alerts or other events: {needed}")]
     Unwritten {
         /// The region.
         region: String,
@@ -78,7 +78,7 @@ pub enum NotRemoved {
     },
 }
 
-/// The node whose sinks may not have written all positions and alerts of a shard.
+/// The node whose sinks may not have written all events of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NeededBySinks {
     /// The node answers.
@@ -230,6 +230,7 @@ async fn needed_by_sinks(
     standings: &Standings,
 ) -> Result<Option<NeededBySinks>, Unanswered> {
     let shards = &local.groups.shards;
+    let topics = &local.replicas.tracking.sink_topics;
     // Other nodes usually have the same sinks.
     let has_own_sinks = shards.has_own_sinks.load(Ordering::Acquire);
     for (node, standing) in standings {
@@ -240,7 +241,9 @@ async fn needed_by_sinks(
             }
             None => continue,
         };
-        if written < u64::MAX && has_events_for_sinks(shards, shard, Offset(written)).await? {
+        if written < u64::MAX
+            && has_events_for_sinks(shards, shard, topics, Offset(written)).await?
+        {
             return Ok(Some(needed));
         }
     }

@@ -33,6 +33,8 @@ pub struct References {
     pub transport: Transport,
     /// Whether the other nodes have reported that this one was removed from the cluster.
     pub is_removed: Arc<AtomicBool>,
+    /// Whether this node has begun to end its connections for a stop.
+    pub is_stopping: AtomicBool,
     /// The disk of this node.
     pub space: Space,
     /// The disks of the other nodes that have reported lately.
@@ -64,11 +66,12 @@ impl References {
         self.space.is_lost() || serving.iter().any(has_room)
     }
 
-    /// Whether this node takes no clients, because it is leaving, stands by for another region, or
-    /// [lacks a disk](References::lacks_disk).
+    /// Whether this node takes no clients, because it stops, is leaving, stands by for another
+    /// region, or [lacks a disk](References::lacks_disk).
     #[must_use]
     pub fn redirects_clients(&self) -> bool {
-        self.is_leaving()
+        self.is_stopping.load(Ordering::Acquire)
+            || self.is_leaving()
             || self.lacks_disk()
             || standby::standbys(&self.meta.lock()).contains(&self.id)
     }

@@ -171,3 +171,26 @@ fn a_forgotten_device_has_no_messages_in_the_log() {
     let count = |device: &str| text.matches(&format!("\"device\":\"{device}\"")).count();
     assert_eq!((count("truck-7"), count("truck-8")), (1, 2));
 }
+
+#[test]
+fn a_region_is_not_removed_before_a_sink_has_written_its_messages() {
+    let broker = Broker::start(&format!("{SHARDING}{AUDIT}"));
+    for command in [["region", "add", "olu"], ["sink", "pause", "audit"]] {
+        let (code, _, stderr) = meridian(&command, &broker);
+        assert_eq!(code, Some(0), "{stderr}");
+    }
+    let mut client = connected(broker.mqtt);
+    let reason = client.publish("can/olu/truck-7/engine/rpm", &payload(1), QoS::AtLeastOnce);
+    assert!(!reason.is_error(), "{reason:?}");
+    let (code, _, stderr) = meridian(&["region", "rm", "olu"], &broker);
+    assert!(code == Some(1) && stderr.contains("sink list"), "{stderr}");
+    assert_eq!(meridian(&["sink", "resume", "audit"], &broker).0, Some(0));
+    wait_for_sinks(&broker, &["audit"]);
+    assert_eq!(Vec::from_iter(audited(&broker).iter().map(number)), [1]);
+    // The node reports the cursors of its sinks once a second.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while meridian(&["region", "rm", "olu"], &broker).0 != Some(0) {
+        assert!(Instant::now() < deadline, "{}", broker.log());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
