@@ -154,31 +154,38 @@ pub(super) async fn close_lost(others: &OtherNodes) {
         .filter(|shard| shard.leading.has_lease(&shard.group))
         .map(|shard| shard.index)
         .collect();
-    let mut silent = BTreeSet::new();
+    // Runs, not nodes: the steps below may take long, and a lost node may start again meanwhile.
+    let mut silent: Vec<NodeRun> = Vec::new();
     for index in &led {
         let Some(state) = groups.shards.get(*index).replica() else {
             continue;
         };
-        let runs = state.connected_runs().chain(state.carrying_runs());
-        silent.extend(runs.map(|run| run.node));
+        for run in state.connected_runs().chain(state.carrying_runs()) {
+            silent.extend((!silent.contains(&run)).then_some(run));
+        }
     }
     let live_peers = others.live_peers();
     let members = groups.meta.lock().nodes().clone();
-    let is_there = |id: &NodeId, live: &[NodeId]| live.contains(id) && members.contains_key(id);
-    silent.retain(|id| *id != NodeId(0) && *id != groups.id && !is_there(id, &live_peers));
+    let is_there = |run: &NodeRun, live: &[NodeId]| {
+        live.contains(&run.node) && members.contains_key(&run.node)
+    };
+    silent.retain(|run| ![NodeId(0), groups.id].contains(&run.node) && !is_there(run, &live_peers));
     // Perhaps only the path from that node to this one is cut, so the other nodes are asked.
-    if silent.iter().any(|id| members.contains_key(id)) {
+    if silent.iter().any(|run| members.contains_key(&run.node)) {
         let asked = live_peers.iter().map(|other| others.report_of(*other));
         for report in join_all(asked).await.into_iter().flatten() {
-            silent.retain(|id| !is_there(id, &report.hears));
+            silent.retain(|run| !is_there(run, &report.hears));
         }
     }
-    if silent.is_empty() {
-        return;
-    }
     for index in led {
-        close(groups, index, |run| silent.contains(&run.node)).await;
-        leave(groups, index, |run| silent.contains(&run.node)).await;
+        if silent.is_empty() {
+            return;
+        }
+        close(groups, index, |run| silent.contains(&run)).await;
+        leave(groups, index, |run| silent.contains(&run)).await;
+        // A node that was only cut off returns with the same run.
+        let live_peers = others.live_peers();
+        silent.retain(|run| !is_there(run, &live_peers));
     }
 }
 

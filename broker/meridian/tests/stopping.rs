@@ -82,3 +82,18 @@ fn a_reload_does_not_end_a_node_that_is_starting() {
     let ended = node.wait_until_stopped();
     assert!(ended.success(), "{ended:?}: {}", node.log());
 }
+
+#[test]
+fn a_client_that_logs_in_during_a_stop_is_refused() {
+    let mut broker = Broker::start("");
+    let [mut early, mut late] = [(); 2].map(|()| Client::tcp(broker.mqtt, Version::V5));
+    early.login(Login::new("early"));
+    // The listener accepts its clients in order.
+    Client::tcp(broker.mqtt, Version::V5).login(Login::new("behind the late one"));
+    broker.terminate();
+    assert!(early.wait_for_disconnect(STOP_MAX).is_some());
+    let refused = late.login(Login::new("late")).reason;
+    assert_eq!(refused, ReasonCode::ServerUnavailable);
+    drop((early, late));
+    assert!(broker.wait_until_stopped().success());
+}

@@ -481,16 +481,22 @@ impl Shard {
     /// [`CommandRefusal`] if some may still be in flight.
     pub async fn drained(&self) -> Result<(), CommandRefusal> {
         // Fixes come first: if this node leads the shard, they become commands.
-        let upto = self.fixes_submitted.load(Ordering::Acquire);
-        let mut done = self.fixes_done.subscribe();
-        let has_ended = |done: &u64| *done >= upto || self.is_removed();
-        let is_open = done.wait_for(has_ended).await.is_ok();
-        assert!(is_open, "the shard has the sender");
+        self.fixes_drained().await;
         match self.propose_barrier().await {
             // Its last commands were waited for before it was removed.
             Err(_) if self.is_removed() => Ok(()),
             answer => answer,
         }
+    }
+
+    /// Waits until the fixes that this node has sent to the leader so far have an outcome. They
+    /// have a queue of their own, so a command would overtake them.
+    pub async fn fixes_drained(&self) {
+        let upto = self.fixes_submitted.load(Ordering::Acquire);
+        let mut done = self.fixes_done.subscribe();
+        let has_ended = |done: &u64| *done >= upto || self.is_removed();
+        let is_open = done.wait_for(has_ended).await.is_ok();
+        assert!(is_open, "the shard has the sender");
     }
 
     /// Proposes a command without effect. Afterwards, this node sees all earlier entries.

@@ -2,6 +2,7 @@
 //!
 //! `CONNECT ─► **connect** ─► opening ─► CONNACK`.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_auth::{Attempt, ClientIdentity, Credentials, LoginError, Tenant};
@@ -187,8 +188,10 @@ fn refer_to_another_server(conversation: &mut Conversation, client_id: &str) {
     let listener = conversation.context.peer.listener;
     let instead = broker.references.servers_instead(home, listener);
     let lacks_disk = broker.references.lacks_disk();
+    let is_stopping = broker.references.is_stopping.load(Ordering::Acquire);
     let (label, cause) = match lacks_disk {
         true => ("disk", "the disk of the node is full or lost"),
+        false if is_stopping => ("leaving", "the node stops"),
         false => ("leaving", "the node is leaving"),
     };
     metrics::counter!("meridian_connections_refused_total", "reason" => label).increment(1);
@@ -196,7 +199,7 @@ fn refer_to_another_server(conversation: &mut Conversation, client_id: &str) {
     tracer.trace("refused", || format!("{cause}: use another one"));
     conversation.context.is_refused = true;
     // A client that knows no other address must try this one again.
-    let reason = match lacks_disk && instead.is_none() {
+    let reason = match (lacks_disk || is_stopping) && instead.is_none() {
         true => ReasonCode::ServerUnavailable,
         false => ReasonCode::UseAnotherServer,
     };

@@ -12,6 +12,7 @@ use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::ConnectionId;
+use meridian_core::shards::{Proposal, Shard, Waiter};
 use meridian_core::tracking::Whereabouts;
 use meridian_shard::log;
 
@@ -21,10 +22,12 @@ const DEVICES_MAX: usize = 1000;
 /// Longest name of a device that is remembered, in bytes.
 const NAME_BYTES_MAX: usize = 256;
 /// Delay before the end of a connection is reported. Its last fixes may still be on their way to
-/// the leader of their shard.
+/// the queue of their shard.
 const OFFLINE_REPORT_DELAY: Duration = Duration::from_secs(2);
 /// Time for a device to arrive in another shard, before the end of its connection is reported.
 const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limit of the attempts to report the end of a connection to one shard.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The devices of one connection.
 #[derive(Debug, Default)]
@@ -153,6 +156,10 @@ async fn leave_later(
     let Some(broker) = broker.upgrade() else {
         return;
     };
+    // A fix that is applied after the report would record the connection again, for ever.
+    for shard in BTreeSet::from_iter(devices.known.iter().map(|(shard, _)| *shard)) {
+        broker.shards.get(shard).fixes_drained().await;
+    }
     let deadline = runtime::now() + DEVICE_MOVE_TIMEOUT;
     let search = || async {
         let places = whereabouts(&broker, &devices.known).await;
@@ -178,9 +185,34 @@ async fn leave_later(
         let noted = of_shard[0].0;
         let successor_shards = broker.shards.map().successor_shards(noted);
         for shard in std::iter::once(noted).chain(successor_shards) {
-            let left = log::command::Body::DevicesLeft(left.clone());
-            broker.shards.get(shard).submit(left).await;
+            report(broker.shards.get(shard), &left).await;
         }
+    }
+}
+
+/// Submits `left`, also if the queue of the shard is full while its log stands still for a time.
+async fn report(shard: &Shard, left: &log::DevicesLeft) {
+    let attempt = || async {
+        let proposal = Proposal {
+            command: log::command::Body::DevicesLeft(left.clone()),
+            connection: None,
+            waiter: Waiter::None,
+        };
+        // The clients of a shard that is down come and go, and their reports would pile up.
+        match shard.submit_with(Box::new(proposal)).await || shard.is_down() {
+            true => Ok(()),
+            false => Err(()),
+        }
+    };
+    let deadline = runtime::now() + REPORT_TIMEOUT;
+    if runtime::retry_until(deadline, OFFLINE_REPORT_DELAY, attempt)
+        .await
+        .is_err()
+    {
+        tracing::debug!(
+            shard = shard.name,
+            "Could not report the end of a connection"
+        );
     }
 }
 

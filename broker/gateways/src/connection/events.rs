@@ -42,6 +42,10 @@ pub(super) struct Wakeups {
     /// Whether a replay goes on, or a scan for retained messages that has found none yet. The
     /// client is served meanwhile.
     pub(super) searching: bool,
+    /// When the connection has found an order to end, while its publishes had to wait.
+    pub(super) ordered_to_end: Option<Instant>,
+    /// Whether that order now comes before the data of the client.
+    pub(super) reads_no_more: bool,
 }
 
 impl Wakeups {
@@ -52,6 +56,8 @@ impl Wakeups {
             gathering: false,
             busy_polls: 0,
             searching: false,
+            ordered_to_end: None,
+            reads_no_more: false,
         }
     }
 
@@ -70,7 +76,7 @@ impl Wakeups {
         }
         if !packets.is_full() {
             // Nothing is read from a client that publishes too fast: TCP tells it to wait.
-            if !limits.is_pausing() {
+            if !limits.is_pausing() && !self.reads_no_more {
                 match packets.poll_read(counters, context) {
                     Poll::Ready(Ok(0)) => return Poll::Ready(ConnectionEvent::Eof),
                     Poll::Ready(Ok(_)) => return Poll::Ready(ConnectionEvent::Read),

@@ -100,6 +100,8 @@ pub use trial::{TrialRefusal, try_access};
 
 /// Limit for the reads of data that a client had sent before its connection failed.
 const REST_READS_MAX: usize = 256;
+/// Time for which a connection that must end still takes the packets that the client has sent.
+const LAST_PACKETS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Size of an incomplete packet, in bytes, above which its connection ends while memory is short.
 const UNFINISHED_HIGH: usize = 256 << 10;
 /// Maximum of acknowledgements whose output the session holds at a time.
@@ -346,10 +348,14 @@ impl<S: ClientStream> Connection<S> {
             if is_acknowledgement {
                 self.receive_acknowledgements(&mut counts);
             }
-            if self.act().await
-                && let Poll::Ready(mail) = poll_fn(|it| Poll::Ready(self.poll_mail(it))).await
-            {
+            if !self.act().await {
+                continue;
+            }
+            if let Poll::Ready(mail) = poll_fn(|it| Poll::Ready(self.poll_mail(it))).await {
                 Box::pin(self.send_meanwhile(mail)).await;
+            } else if self.must_end_unread() {
+                self.wakeups.reads_no_more = true;
+                break;
             }
         }
         if self.packets.input.is_empty() {
@@ -358,6 +364,17 @@ impl<S: ClientStream> Connection<S> {
         let counters = &self.conversation.broker.counters;
         counters.packets_received(counts.packets());
         counts
+    }
+
+    /// Whether the connection has had an order to end for too long. It reads the packets of the
+    /// client first, which may end with a DISCONNECT. Under overload, more of them always follow.
+    fn must_end_unread(&mut self) -> bool {
+        let link = self.conversation.link();
+        if link.is_none_or(|link| link.handle.ends(link.connection).is_none()) {
+            return false;
+        }
+        let since = self.wakeups.ordered_to_end.get_or_insert_with(runtime::now);
+        runtime::since(*since) >= LAST_PACKETS_TIMEOUT
     }
 
     /// Takes the mail that may be handled between two packets of the client.

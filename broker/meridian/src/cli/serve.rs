@@ -111,22 +111,32 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         Ok(deadline) => *deadline + CLOSE_TIMEOUT,
         Err(_) => Instant::now() + STOP_TIMEOUT,
     };
-    close([runtime, shard_threads], deadline);
+    let is_closed = close([runtime, shard_threads], deadline);
     match outcome {
         Ok(_) if restarts => Err(start_again(umask, passwords)),
+        Ok(_) if !is_closed => exit_with_open_store(),
         outcome => outcome.map(|_| ()),
     }
 }
 
 /// Ends the tasks of `runtimes` in order, and waits until `deadline` for the store to close.
-fn close(runtimes: [Runtime; 2], deadline: Instant) {
+/// Returns whether it has closed.
+fn close(runtimes: [Runtime; 2], deadline: Instant) -> bool {
     // Threads that wait for a remote server get no more time than the store.
     for runtime in runtimes {
         runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
     }
-    if !meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now())) {
+    let is_closed = meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now()));
+    if !is_closed {
         tracing::warn!("The store did not close in time; the next start recovers it from its log");
     }
+    is_closed
+}
+
+/// An ordinary exit would wait for the threads of the store, and tear down their memory.
+fn exit_with_open_store() -> ! {
+    logging::finish();
+    meridian_raft::exit_at_once(0)
 }
 
 fn log_start(server: &Server, config: &Config) {
