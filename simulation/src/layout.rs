@@ -125,11 +125,17 @@ impl Layout {
     /// Three full nodes, on which `region` has its own shard from the start.
     #[must_use]
     pub fn with_region(region: &str) -> Self {
+        Self::with_regions(&[region])
+    }
+
+    /// The same with several regions.
+    #[must_use]
+    pub fn with_regions(regions: &[&str]) -> Self {
         Layout {
             scenario: Scenario::Full,
             ids: THREE_NODES,
             roles: BTreeMap::new(),
-            sharding: sharding(&[region]),
+            sharding: sharding(regions),
             session_regions: &[],
             removed_region: None,
             new_regions: Vec::new(),

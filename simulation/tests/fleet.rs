@@ -1,5 +1,7 @@
 //! A fleet: many devices that each send seldom, at their own pace.
 
+mod consumer;
+mod endings;
 mod ticks;
 
 use std::collections::VecDeque;
@@ -33,8 +35,8 @@ struct Observations {
     interval: Option<Nanos>,
     /// The earlier positions that a tracker sends in the same write as its present one.
     stored: u16,
-    /// The trackers have left the region `eu`.
-    are_abroad: bool,
+    /// The regions among which the trackers are divided; `eu` if there is none.
+    regions: &'static [&'static str],
     /// The clocks of the trackers are so far ahead of the simulation.
     clock_offset_ms: i64,
 }
@@ -188,7 +190,8 @@ async fn track(
             }
             (Received::Nothing, Some(interval)) => {
                 let count = seen.stored + 1;
-                let region = if seen.are_abroad { "us" } else { "eu" };
+                let mut regions = seen.regions.iter().cycle();
+                let region = regions.nth(number as usize / 3).unwrap_or(&"eu");
                 let topic = format!("gps/{region}/{name}/position");
                 let position = |age: u16| {
                     id += 1;
@@ -391,7 +394,7 @@ fn check_slow_arrivals(layout: Layout, are_known: bool, (seed, delay): (u64, Nan
     let fleet = arrive(&sim, layout, are_known);
     fleet.slow_disks(nodes, delay);
     fleet.run(2 * SECOND);
-    fleet.seen.lock().are_abroad = are_known;
+    fleet.seen.lock().regions = if are_known { &["us"] } else { &[] };
     fleet.run(14 * SECOND);
     assert!(!fleet.run(2 * SECOND).is_empty());
     fleet.slow_disks(nodes, 0);

@@ -2,10 +2,12 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use meridian_core::limits::{DefaultLimit, LimitsConfig};
 use meridian_mqtt::packet::{Packet, PacketId, QoS};
+use meridian_proto::NodeId;
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::cluster::Cluster;
 use meridian_simulation::defect::Plan;
@@ -72,6 +74,19 @@ async fn read(environment: Environment) -> (Vec<u64>, u64) {
     (numbers, lost)
 }
 
+fn subscribe_reader(environment: &Environment) {
+    let of_reader = environment.clone();
+    call(&environment.cluster.sim, CLIENTS, async move {
+        let mut client = open(&of_reader, READER_NODE, "reader", 3600).await;
+        let filters = [TOPIC, NOTICES].map(String::from);
+        assert!(
+            client
+                .subscribe(&filters, QoS::AtLeastOnce, |_, _| {})
+                .await
+        );
+    });
+}
+
 /// Gives the reader a session in its home, and takes the majority from that shard.
 fn start_without_home(sim: &Arc<Sim>, change: impl FnOnce(&mut LimitsConfig)) -> Environment {
     let layout = Layout::with_shares(&["ams", HOME]).with_sessions_in(&[HOME]);
@@ -81,16 +96,7 @@ fn start_without_home(sim: &Arc<Sim>, change: impl FnOnce(&mut LimitsConfig)) ->
         change(limits);
     });
     let environment = failovers::start(&cluster, |_| {});
-    let of_reader = environment.clone();
-    call(sim, CLIENTS, async move {
-        let mut client = open(&of_reader, READER_NODE, "reader", 3600).await;
-        let filters = [TOPIC, NOTICES].map(String::from);
-        assert!(
-            client
-                .subscribe(&filters, QoS::AtLeastOnce, |_, _| {})
-                .await
-        );
-    });
+    subscribe_reader(&environment);
     sim.run_until(sim.now() + SECOND, || false);
     CRASHED.iter().for_each(|id| cluster.crash(*id));
     sim.run_until(sim.now() + 8 * SECOND, || false);
@@ -155,5 +161,43 @@ fn a_slow_home_catches_up_without_its_backlog_being_read_again_and_again() {
     CRASHED.iter().for_each(|id| cluster.disks.slow(*id, 0));
     let (numbers, _) = call(&sim, CLIENTS, read(environment));
     assert_eq!(numbers, Vec::from_iter(0..BACKLOG));
+    cluster.end();
+}
+
+#[test]
+fn a_leader_keeps_the_events_for_the_queues_of_a_home_that_it_has_yet_to_apply() {
+    const COUNT: u64 = 3000;
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = Cluster::new(&sim, Layout::with_region("ams"), Plan::Ordinary);
+    cluster.change_limits(|limits| {
+        limits.max_inflight = DefaultLimit::given(1000);
+        (limits.max_events, limits.max_queued.value) = (1000, 100);
+        (limits.max_unread_bytes, limits.max_unread_age) = (1 << 30, Duration::from_secs(3600));
+    });
+    let environment = failovers::start(&cluster, |_| {});
+    let pause = |time: Nanos| sim.run_until(sim.now() + time, || false);
+    cluster.crash(3);
+    pause(5 * SECOND);
+    subscribe_reader(&environment);
+    call(&sim, CLIENTS, publish(environment.clone(), 0..COUNT));
+    let source = failovers::leader(&cluster, "ams");
+    let home = source.shards.get(source.shards.home_of("reader"));
+    // The node opens its replicas before it learns what they lack.
+    cluster
+        .others(3)
+        .for_each(|other| cluster.network.cut(other, 3));
+    cluster.start(3);
+    pause(SECOND);
+    cluster.groups()[&home.name].stall(3, 15 * SECOND);
+    cluster.network.restore_links();
+    pause(3 * SECOND);
+    call(&sim, source.id.0, async move {
+        let group = &source.shards.named("ams").unwrap().group;
+        group.transfer_leader(NodeId(3)).await.unwrap();
+    });
+    pause(15 * SECOND);
+    let (numbers, lost) = call(&sim, CLIENTS, read(environment));
+    assert_eq!((numbers.len() as u64, lost), (COUNT, 0));
     cluster.end();
 }

@@ -32,7 +32,7 @@ use replica::{Flushed, Replica};
 use store::Shared;
 
 use crate::defect::{Defect, Plan};
-use crate::sim::Sim;
+use crate::sim::{Nanos, Sim};
 
 /// The status of a group on one node.
 #[derive(Debug, Clone, Copy)]
@@ -72,6 +72,8 @@ pub struct Group {
     rng: Mutex<Rng>,
     members: Mutex<BTreeMap<u64, Member>>,
     observer: Mutex<Observer>,
+    /// A node, and the time before which it applies no entry of this group.
+    stalled: Mutex<Option<(u64, Nanos)>>,
     plan: Plan,
 }
 
@@ -86,8 +88,14 @@ impl Group {
             rng: Mutex::new(sim.rng(&format!("group {name}"))),
             members: Mutex::default(),
             observer: Mutex::default(),
+            stalled: Mutex::default(),
             plan,
         })
+    }
+
+    /// Keeps `node` from applying entries of this group for `time`, as a large snapshot does.
+    pub fn stall(&self, node: u64, time: Nanos) {
+        *self.stalled.lock() = Some((node, self.sim.now() + time));
     }
 
     /// Makes `nodes` the voters, before any of them runs. Their logs begin with `commands`.

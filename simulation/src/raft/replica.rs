@@ -193,6 +193,14 @@ impl Replica {
         let due = since_ms.map_or(0, |since_ms| since_ms * MS + lag);
         due.saturating_sub(self.group.sim.now()).min(lag)
     }
+
+    /// Waits for the end of a [stall](Group::stall) of this node.
+    async fn outlast_stall(&self) {
+        let stalled = *self.group.stalled.lock();
+        if let Some((_, end)) = stalled.filter(|(node, _)| *node == self.node) {
+            self.group.sim.sleep_until(end).await;
+        }
+    }
 }
 
 impl ReplicaStandIn for Replica {
@@ -233,6 +241,7 @@ impl ReplicaStandIn for Replica {
         position: StatePosition,
     ) -> BoxFuture<'_, Vec<AnyReply>> {
         async move {
+            self.outlast_stall().await;
             let group = &self.group;
             let delay = group.rng.lock().u64(..MS / 2) + self.time_to_lag(&commands);
             group.sim.sleep(delay).await;
@@ -270,6 +279,7 @@ impl ReplicaStandIn for Replica {
 
     fn install(&self, exported: Bytes) -> BoxFuture<'_, ()> {
         async move {
+            self.outlast_stall().await;
             self.write_tables().await;
             let (group, node, state) = (&self.group, self.node, State::decode(exported));
             let last = state.applied_index().unwrap_or_default();

@@ -76,13 +76,13 @@ pub(super) struct MemberChooser<'a> {
 
 impl MemberChooser<'_> {
     /// Commits a choice of member for each event that has none yet. Members that need no queue are
-    /// sent the message at once.
+    /// sent the message at once. Returns false if this node stops before all choices are committed.
     pub(super) async fn choose(
         &self,
         events: &[(Offset, Arc<log::Event>)],
         moving: &mut MovingGroups,
         stop: &mut watch::Receiver<bool>,
-    ) {
+    ) -> bool {
         let (shards, source) = (self.shards, self.source);
         let subscriptions = &self.dispatch.subscriptions;
         moving.begin_round(self.homes);
@@ -104,7 +104,7 @@ impl MemberChooser<'_> {
                 .for_each(|member| self.note(moving, member, last));
             let command = part.command(below);
             if propose(source, command, stop).await.is_none() {
-                return;
+                return false;
             }
             for (offset, member, to, message) in part.live {
                 let is_chosen = |known: &Arc<log::Choice>| **known == part.run.members[member];
@@ -114,6 +114,7 @@ impl MemberChooser<'_> {
                 }
             }
         }
+        true
     }
 
     fn new_choices(

@@ -22,6 +22,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use meridian_base::runtime;
 use meridian_shard::{DropReason, Offset, log};
+use prost::Message as _;
 use tokio::sync::watch;
 
 use super::choices::{self, MemberChooser};
@@ -47,14 +49,20 @@ use crate::router::ShardIndex;
 use crate::session::{Audience, MessageSource};
 use crate::shards::{Shard, Shards};
 
-/// Maximum number of events in one round. A round takes as long as an entry of the source, so it
-/// must cover the events of a full one, or the queues fall behind under overload.
-const EVENTS_MAX: usize = 2048;
+/// Number of events that are read at a time: those of a full entry.
+const READ_MAX: usize = 2048;
+/// Maximum number of events in one round. Under overload, a round takes as long as up to three
+/// entries of the source. It must cover their events, or the queues fall behind.
+const EVENTS_MAX: usize = 4 * READ_MAX;
+/// A round reads no further events once it has so many bytes of them.
+const EVENT_BYTES_MAX: usize = 4 << 20;
 /// A round takes no more events once their messages for sessions have this many bytes.
 const ROUND_BYTES_MAX: usize = 16 << 20;
 /// A home without new messages has its cursor advanced after this many events, so that a restart
 /// need not read them again.
 const SILENT_MAX: u64 = 4096;
+/// Interval at which an idle handover looks whether this node knows all subscribers again.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time for which the next round waits for a home.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 /// A new leader waits this long for excerpts before it divides a group among the members that it
@@ -98,7 +106,7 @@ async fn hand_over(
     while !*stop.borrow() && *leads.borrow_and_update() && !shard.is_removed() {
         handover.update_homes(&mut known);
         handover.go_back_for_new_subscriptions(&known);
-        handover.report_progress();
+        let is_reported = handover.report_progress();
         // Read before the subscriptions are checked: one that is added later gets no events below
         // this offset.
         let latest = shard.tail.head();
@@ -119,6 +127,7 @@ async fn hand_over(
                     Err(_) => return,
                 },
                 changed = map.changed() => if changed.is_err() { return },
+                () = runtime::sleep_interval(PROGRESS_INTERVAL), if !is_reported => {}
                 _ = stop.changed() => {}
             }
             continue;
@@ -277,14 +286,15 @@ impl<'a> Handover<'a> {
     }
 
     /// Records below which offsets the members are chosen, and all homes have their messages.
-    fn report_progress(&self) {
+    /// Returns false if the second is unknown, because this node may not know all subscribers.
+    fn report_progress(&self) -> bool {
         (self.source.chosen_below).store(self.next.0, Ordering::Release);
         if self
             .homes
             .keys()
             .any(|home| self.shards.get(*home).may_miss_subscribers())
         {
-            return;
+            return false;
         }
         let of_busy = self.busy.iter().filter_map(|home| self.homes.get(home));
         let slowest = of_busy.map(|at| at.handed).min();
@@ -292,6 +302,7 @@ impl<'a> Handover<'a> {
         self.source
             .handed_over
             .store(handed_over.0, Ordering::Release);
+        true
     }
 
     /// Whether a home must record that it has all events below `upto`, though it gets no message:
@@ -362,7 +373,7 @@ impl<'a> Handover<'a> {
         if let Some(next) = shard.given_up.skip(self.next) {
             (self.next, self.skipped_to) = (next, next);
         }
-        let events = match shard.events(self.next, EVENTS_MAX) {
+        let events = match self.next_events() {
             Ok(events) => events,
             Err(error) => {
                 tracing::error!(shard = shard.name, %error, "Could not read the event log");
@@ -377,7 +388,9 @@ impl<'a> Handover<'a> {
                 source: shard,
                 homes: &self.homes,
             };
-            chooser.choose(&events, &mut self.moving, stop).await;
+            if !chooser.choose(&events, &mut self.moving, stop).await {
+                return false;
+            }
         }
         let collected = self.collect(&events, latest);
         // The leadership may have moved meanwhile, and then the replica. An outline has no choices,
@@ -407,6 +420,23 @@ impl<'a> Handover<'a> {
             }
         }
         true
+    }
+
+    /// Reads the events of the next round.
+    fn next_events(&self) -> io::Result<Vec<(Offset, Arc<log::Event>)>> {
+        let mut events = self.source.events(self.next, READ_MAX)?;
+        let (mut counted, mut bytes) = (0, 0);
+        while events.len() == counted + READ_MAX && events.len() < EVENTS_MAX {
+            let new = events[counted..].iter();
+            bytes += new.map(|(_, event)| event.encoded_len()).sum::<usize>();
+            if bytes >= EVENT_BYTES_MAX {
+                break;
+            }
+            counted = events.len();
+            let next = events[counted - 1].0.next();
+            events.extend(self.source.events(next, READ_MAX)?);
+        }
+        Ok(events)
     }
 
     /// Collects the messages that homes do not have yet. Returns them with the offset after the

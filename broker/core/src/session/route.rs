@@ -124,6 +124,16 @@ impl Route {
         true
     }
 
+    /// Lets this member of a group match the earlier events of a member that leaves, too.
+    pub(super) fn stand_in_for(&self, leaving: &Route) {
+        for (shard, since) in self.since() {
+            let earlier = leaving.placed().find(|(of, _)| *of == shard);
+            if let (Some(own), Some((_, Some(earlier)))) = (since.load(), earlier) {
+                since.store(Some(own.min(earlier)));
+            }
+        }
+    }
+
     /// Events of `shard` match from offset `first` on.
     pub fn place(&self, shard: ShardIndex, first: Offset) {
         if let Some((_, since)) = self.since().find(|(of, _)| *of == shard) {

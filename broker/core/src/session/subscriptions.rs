@@ -202,6 +202,12 @@ impl Subscriptions {
 
     /// Removes a subscription. Returns whether there was one.
     pub fn remove(&self, session: &Arc<SessionHandle>, filter: &TopicFilter) -> bool {
+        if filter.share().is_some()
+            && let Some(leaving) = self.get(session, filter)
+        {
+            // A member is chosen for an event when the handover reaches it, which may be later.
+            (self.members(filter).iter()).for_each(|member| member.stand_in_for(&leaving));
+        }
         let old = self.tree.write().remove(filter, &key(session, filter));
         self.went(old.as_deref());
         old.is_some()

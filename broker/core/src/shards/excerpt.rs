@@ -79,9 +79,13 @@ impl Shard {
         self.has_replica() || self.excerpt.shards.load(Ordering::Acquire) > u64::from(source.0)
     }
 
-    /// Whether sessions may subscribe at present without this node learning of it.
+    /// Whether the shard may have subscriptions of which this node does not learn at present.
     pub(crate) fn may_miss_subscribers(&self) -> bool {
-        !self.has_replica() && self.excerpt.is_cut_off.load(Ordering::Acquire) && !self.is_down()
+        let is_behind = match self.has_replica() {
+            true => !self.leading.has_caught_up(),
+            false => self.excerpt.is_cut_off.load(Ordering::Acquire),
+        };
+        is_behind && !self.is_down()
     }
 
     /// Whether the proposer of `command` reads its result in the excerpt.

@@ -18,6 +18,7 @@ use super::link::AcceptedClient;
 use super::packets::PacketStream;
 use super::read_limits::ConnectionRates;
 use super::stream::ClientStream;
+use super::submission::submit;
 use super::{groups, unsent_retained};
 
 /// Interval at which the end of a session is reported again to a shard that takes no commands.
@@ -50,6 +51,8 @@ pub(super) async fn finish(
 
 /// Reports to the home shard how the connection ended.
 async fn end_session(conversation: &mut Conversation, rates: &mut ConnectionRates) {
+    let settled = conversation.settle_last();
+    submit(&conversation.broker, settled).await;
     let Some(accepted) = conversation.accepted.take() else {
         return;
     };

@@ -72,7 +72,14 @@ impl Conversation {
     /// Returns the client's last acknowledgements, for its home shard.
     pub(super) fn settle(&mut self) -> Option<ShardSubmission> {
         let (link, parts) = self.accepted.as_deref_mut()?;
-        parts.queue.settlement.take(link)
+        let is_crowded = || self.broker.shards.get(link.home).has_backlog();
+        parts.queue.settlement.take(link, is_crowded)
+    }
+
+    /// The same at the end of the connection, when they cannot wait for further ones.
+    pub(super) fn settle_last(&mut self) -> Option<ShardSubmission> {
+        let (link, parts) = self.accepted.as_deref_mut()?;
+        parts.queue.settlement.take(link, || false)
     }
 
     /// Counts packets to the client, also for its tenant.

@@ -20,6 +20,8 @@ const READ_MAX: usize = 1024;
 const READ_BYTES_MAX: u64 = 512 << 10;
 /// Events are read again after this time, because their device may have been erased.
 const READ_LIFETIME: Duration = Duration::from_secs(2);
+/// Limit of the wait for the present queue, before a deleted event counts as lost.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a read that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -108,8 +110,14 @@ impl QueuedEvents {
         let (done, result) = oneshot::channel();
         self.0 = Some(Box::new(EventsRead::Running(result)));
         let (shards, session) = (Arc::clone(&broker.shards), Arc::clone(&link.handle));
+        let home = link.home;
         let _detached = runtime::spawn(async move {
             let events = read_all(&shards, wanted).await;
+            // The log deletes an event after its reference has become a copy. This node may not
+            // have applied that step yet.
+            if events.values().flatten().any(|(_, event)| event.is_none()) {
+                (shards.catch_up_sessions(shards.get(home), CATCH_UP_TIMEOUT)).await;
+            }
             if done.send((events, runtime::now())).is_ok() {
                 session.queue_grew();
             }

@@ -62,8 +62,18 @@ impl Settlement {
                 .is_some_and(|next| !next.0.parked.is_empty())
     }
 
-    /// Takes the next report, if there is one.
-    pub(super) fn take(&mut self, link: &AcceptedClient) -> Option<ShardSubmission> {
+    /// Takes the next report, if there is one. While `is_crowded` holds for the home shard, it has
+    /// only one report on its way. An entry has a limited number of commands, so a report for each
+    /// PUBACK would limit the rate of a consumer.
+    pub(super) fn take(
+        &mut self,
+        link: &AcceptedClient,
+        is_crowded: impl FnOnce() -> bool,
+    ) -> Option<ShardSubmission> {
+        let is_crowded = self.next.is_some() && is_crowded();
+        if is_crowded && self.awaited > 0 {
+            return None;
+        }
         let (settle, ids) = *self.next.take()?;
         let parks = !settle.parked.is_empty();
         let command = log::command::Body::Settle(log::Settle {
@@ -71,7 +81,7 @@ impl Settlement {
             session_epoch: link.logged?.epoch.0,
             ..settle
         });
-        self.is_last_unconfirmed = ids.is_empty() && !self.is_held && !parks;
+        self.is_last_unconfirmed = ids.is_empty() && !self.is_held && !parks && !is_crowded;
         self.is_parking |= parks;
         let waiter = if self.is_last_unconfirmed {
             Waiter::None

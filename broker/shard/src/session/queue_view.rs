@@ -10,8 +10,8 @@ use crate::offset::Offset;
 /// many were sent, and the next connection sends as many again with DUP.
 const SENT_COPIES_MAX: usize = 1024;
 /// The same for references, and the rest of their last block. A consumer that catches up gets as
-/// many for each entry of the log.
-const SENT_REFS_MAX: u64 = 4096;
+/// many for each entry of the log. Meanwhile, each overloaded region adds up to two full entries.
+const SENT_REFS_MAX: u64 = 16_384;
 
 /// An entry of a queue.
 #[derive(Debug, Clone, PartialEq)]

@@ -174,7 +174,7 @@ fn a_long_queue_takes_under_two_bytes_for_an_event_and_no_packet_identifier_is_s
     enqueue(&mut consumer.shard, consumer.opened.epoch.0, 11, b"copy");
     let last = consumer.session().items_from(70_000).last();
     assert!(matches!(last, Some((70_001, QueueItem::Copy(_)))));
-    assert_eq!(consumer.session().sendable_below(), 4097);
+    assert_eq!(consumer.session().sendable_below(), 16_385);
     consumer.settle(log::Settle {
         settled: (2..65_000).collect(),
         ..Default::default()
@@ -269,9 +269,9 @@ fn parked_references_return_in_the_order_of_their_events_also_after_restarts() {
 #[test]
 fn a_recall_leaves_a_connected_member_what_it_may_have_got_until_that_is_overdue() {
     let mut consumer = Consumer::new();
-    consumer.add(&Vec::from_iter((0..6000).map(|at| event("a", GROUP, at))));
-    consumer.add(&[event("a", "", 6000), event("b", GROUP, 0)]);
-    for (is_overdue, kept) in [(false, 4096), (true, 0)] {
+    consumer.add(&Vec::from_iter((0..18_000).map(|at| event("a", GROUP, at))));
+    consumer.add(&[event("a", "", 18_000), event("b", GROUP, 0)]);
+    for (is_overdue, kept) in [(false, 16_384), (true, 0)] {
         let recall = log::Recall {
             client_id: "c".into(),
             session_epoch: consumer.opened.epoch.0,
@@ -285,7 +285,7 @@ fn a_recall_leaves_a_connected_member_what_it_may_have_got_until_that_is_overdue
             ..Default::default()
         }));
         consumer.restart();
-        assert_eq!(consumer.orphans(), Vec::from_iter(kept..6000));
+        assert_eq!(consumer.orphans(), Vec::from_iter(kept..18_000));
         assert!(
             consumer
                 .session()

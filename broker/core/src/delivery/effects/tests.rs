@@ -18,8 +18,8 @@ use crate::limits::DefaultLimit;
 use crate::peers::Peers;
 use crate::router::{CurrentMap, Owner, Reach, RoutedMessage, ShardMap};
 use crate::session::{
-    ConnectionId, Mail, MailboxLimits, Route, RouteOptions, SessionHandle, SessionHome,
-    Subscriptions,
+    ConnectionId, Mail, MailboxLimits, MessageSource, Route, RouteOptions, SessionHandle,
+    SessionHome, Subscriptions,
 };
 
 fn effects() -> ShardEffects {
@@ -403,4 +403,47 @@ fn messages_that_a_slow_subscriber_loses_are_counted() {
     }
     // QoS 0 leaves a quarter of ten places free.
     assert_eq!(effects.dispatch.counters.dropped_total(), 2);
+}
+
+/// The choice of a member may come long after the event, for example after an election.
+#[test]
+fn the_successor_of_a_member_may_be_chosen_for_the_events_before_its_subscription() {
+    let (effects, shard) = (effects(), ShardIndex(0));
+    let subscriptions = &effects.dispatch.subscriptions;
+    let filter = TopicFilter::from_static("$share/g/gps/hel/x");
+    let join = |name, since| {
+        let options = RouteOptions {
+            qos: QoS::AtLeastOnce,
+            no_local: false,
+            retain_as_published: false,
+            subscription_id: None,
+        };
+        let session = Arc::new(SessionHandle::new(name, None));
+        let reach = Reach::One(shard);
+        let route = Route::new(Arc::clone(&session), filter.clone(), options, &reach);
+        route.place(shard, Offset(since));
+        subscriptions.insert(Arc::new(route));
+        session
+    };
+    let message = log::Message {
+        topic: "gps/hel/x".into(),
+        ..Default::default()
+    };
+    let message = RoutedMessage::from_message(&message).unwrap();
+    let members = |offset| {
+        let offset = Offset(offset);
+        let groups = subscriptions.groups(&message, MessageSource::Event { shard, offset });
+        Vec::from_iter(
+            groups
+                .concat()
+                .iter()
+                .map(|it| it.session.client_id.to_string()),
+        )
+    };
+    let old = join("old", 100);
+    join("new", 1000);
+    assert_eq!(members(500), ["old"]);
+    assert!(subscriptions.remove(&old, &filter));
+    assert_eq!(members(500), ["new"]);
+    assert!(members(99).is_empty(), "the group had no member yet");
 }

@@ -1,0 +1,97 @@
+//! Connections that end during an overload: on an order, by a cut, or with their node.
+
+use meridian_mqtt::packet::{PacketId, QoS};
+use meridian_mqtt::reason::ReasonCode;
+use meridian_simulation::clients::{Client, Received, connect_packet, publish_packet};
+use meridian_simulation::layout::{Layout, THREE_NODES};
+use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
+
+use super::Fleet;
+use crate::support::environment_with;
+use crate::support::failovers::{call, leader, wait};
+
+#[test]
+fn a_connection_that_always_has_more_to_read_obeys_an_order_to_end() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = Fleet::start(&sim, 1000, &THREE_NODES[2..], SECOND);
+    fleet.slow_disks(THREE_NODES, 900 * MS);
+    fleet.run(8 * SECOND);
+    let node = fleet.environment.cluster.node(THREE_NODES[2]).unwrap();
+    for session in node.broker.registry.all() {
+        session.end(ReasonCode::ServerShuttingDown);
+    }
+    fleet.run(30 * SECOND);
+    assert_eq!(fleet.seen.lock().ended_connections, 1000);
+    fleet.environment.cluster.end();
+}
+
+#[test]
+fn a_device_is_offline_although_its_last_position_waited_longer_than_its_connection() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = Fleet::start(&sim, 1000, &THREE_NODES[2..], SECOND);
+    let mut van = fleet.add_device(THREE_NODES[2]);
+    fleet.slow_disks(THREE_NODES, 900 * MS);
+    fleet.run(4 * SECOND);
+    let ts = EPOCH_MS + (sim.now() / MS) as i64;
+    let fix = format!(r#"{{"ts":{ts},"lat":50.001,"lon":25}}"#);
+    let (topic, id) = ("gps/eu/van/position", PacketId::new(2));
+    van.send(&publish_packet(
+        topic,
+        &fix,
+        QoS::AtLeastOnce,
+        false,
+        id,
+        false,
+    ));
+    fleet.run(100 * MS);
+    van.cut();
+    fleet.run(20 * SECOND);
+    fleet.seen.lock().interval = None;
+    fleet.slow_disks(THREE_NODES, 0);
+    fleet.run(20 * SECOND);
+    assert_eq!(fleet.offline(), ["van"]);
+    fleet.end(SECOND);
+}
+
+#[test]
+fn the_slow_report_of_a_lost_node_spares_the_connections_of_its_next_run() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = environment_with(&sim, Layout::with_region("eu"));
+    let (cluster, pause) = (&environment.cluster, |time| {
+        sim.run_until(sim.now() + time, || false)
+    });
+    // The report goes through the shards of one leader in their order.
+    let reporter = leader(cluster, "default-0");
+    let lost = cluster.others(reporter.id.0).next().unwrap();
+    let connect = |home: &str| {
+        let home = reporter.shards.named(home).unwrap().index;
+        let mut names = (0..100).map(|number| format!("client-{number}"));
+        let name = names.find(|name| reporter.shards.home_of(name) == home);
+        let (packet, own) = (
+            connect_packet(&name.unwrap(), true, 0, None),
+            environment.clone(),
+        );
+        let opened = async move { Client::open(&own, lost, packet).await };
+        call(&sim, CLIENTS, opened).expect("the node serves").0
+    };
+    let _lost_with_their_node = [connect("default-0"), connect("default-1")];
+    cluster.crash(lost);
+    pause(5 * SECOND);
+    let (second, to) = (leader(cluster, "default-1"), reporter.id);
+    call(&sim, second.id.0, async move {
+        let group = &second.shards.named("default-1").unwrap().group;
+        group.transfer_leader(to).await.unwrap();
+    });
+    cluster.groups()["default-0"].stall(to.0, 4 * SECOND);
+    pause(2 * SECOND);
+    cluster.start(lost);
+    assert!(wait(&sim, 2 * SECOND, || cluster.node(lost).is_some()));
+    let mut client = connect("default-1");
+    let until = sim.now() + 10 * SECOND;
+    let received = call(&sim, CLIENTS, async move { client.receive(until).await });
+    assert!(matches!(received, Received::Nothing), "{received:?}");
+    cluster.end();
+}
