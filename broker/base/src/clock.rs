@@ -201,7 +201,7 @@ impl LeaderClock {
                 let passed = i64::try_from(runtime::since(last).as_millis()).unwrap_or(i64::MAX);
                 by_wall_clocks.min((self.last_ms - stamp_ms).saturating_add(passed))
             }
-            None if lag_ms == UNKNOWN_LAG => return None,
+            None if [UNKNOWN_LAG, u32::MAX].contains(&lag_ms) => return None,
             None => by_wall_clocks,
         };
         Some(age_ms.max(0))
@@ -379,6 +379,7 @@ mod tests {
         assert_eq!(lag_after(&[(3, LAG)], &[]), 1);
         assert_eq!(lag_after(&[(3, 0)], &[]), 0, "its age is unknown");
         assert_eq!(lag_after(&[], &[(1, 0)]), 1, "release 0.3 leads");
+        assert_eq!(lag_after(&[], &[(9000, u32::MAX)]), 9000, "above the field");
         assert_eq!(lag_after(&[], &[(1, LAG), (1, 1)]), 1, "the clocks jump");
     }
 

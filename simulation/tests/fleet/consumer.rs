@@ -13,20 +13,35 @@ use meridian_simulation::layout::{Layout, THREE_NODES};
 use meridian_simulation::sim::{CLIENTS, MS, SECOND, Sim, SimRuntime};
 
 use super::Fleet;
-use crate::support::failovers;
+use crate::support::failovers::{self, call};
 
 const REGIONS: [&str; 3] = ["eu", "us", "asia"];
 
-async fn consume(environment: Environment, received: Arc<AtomicUsize>) {
+fn start(sim: &Arc<Sim>) -> Environment {
+    let cluster = Cluster::new(sim, Layout::with_regions(&REGIONS), Plan::Ordinary);
+    cluster.change_limits(|limits| limits.max_inflight = DefaultLimit::given(1000));
+    failovers::start(&cluster, |_| {})
+}
+
+async fn connect(environment: &Environment) -> Client {
     let connect = connect_packet("consumer", false, 3600, None);
-    let opened = Client::open(&environment, THREE_NODES[1], connect).await;
-    let (mut client, _) = opened.expect("the node serves");
+    let opened = Client::open(environment, THREE_NODES[1], connect).await;
+    opened.expect("the node serves").0
+}
+
+async fn subscribe(environment: Environment) -> Client {
+    let mut client = connect(&environment).await;
     let filters = ["geo/+/+/position".to_owned()];
     assert!(
         client
             .subscribe(&filters, QoS::AtLeastOnce, |_, _| {})
             .await
     );
+    client
+}
+
+async fn consume(environment: Environment, received: Arc<AtomicUsize>) {
+    let mut client = subscribe(environment).await;
     while let Received::Packet(Packet::Publish(position)) = client.receive(3600 * SECOND).await {
         received.fetch_add(1, Ordering::Relaxed);
         client.acknowledge(Packet::PubAck, position.packet_id.unwrap());
@@ -37,9 +52,7 @@ async fn consume(environment: Environment, received: Arc<AtomicUsize>) {
 fn a_consumer_keeps_up_with_three_regions_whose_entries_are_all_full() {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);
-    let cluster = Cluster::new(&sim, Layout::with_regions(&REGIONS), Plan::Ordinary);
-    cluster.change_limits(|limits| limits.max_inflight = DefaultLimit::given(1000));
-    let (environment, received) = (failovers::start(&cluster, |_| {}), Arc::default());
+    let (environment, received) = (start(&sim), Arc::default());
     let consumer = consume(environment.clone(), Arc::clone(&received));
     sim.spawn(CLIENTS, consumer.boxed());
     let fleet = Fleet::connect(environment, 1500, THREE_NODES, SECOND);
@@ -53,5 +66,33 @@ fn a_consumer_keeps_up_with_three_regions_whose_entries_are_all_full() {
     let read = received.load(Ordering::Relaxed) - before;
     assert!(acknowledged < 4 * 6 * 1500, "no overload: {acknowledged}");
     assert!(10 * read > 9 * acknowledged, "{read} of {acknowledged}");
-    cluster.end();
+    fleet.environment.cluster.end();
+}
+
+#[test]
+fn a_takeover_repeats_no_message_whose_acknowledgement_has_waited_for_a_slow_home() {
+    const DEVICES: u64 = 400;
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = start(&sim);
+    let mut first = call(&sim, CLIENTS, subscribe(environment.clone()));
+    let fleet = Fleet::connect(environment.clone(), DEVICES, THREE_NODES, SECOND);
+    fleet.run(SECOND + 200 * MS);
+    fleet.seen.lock().interval = None;
+    fleet.run(SECOND);
+    fleet.slow_disks(THREE_NODES, 300 * MS);
+    let repeated = call(&sim, CLIENTS, async move {
+        let (sim, mut count) = (&environment.cluster.sim, 0);
+        while let Received::Packet(Packet::Publish(it)) = first.receive(sim.now() + MS).await {
+            first.acknowledge(Packet::PubAck, it.packet_id.unwrap());
+            sim.sleep(MS / 4).await;
+            count += 1;
+        }
+        assert!(count >= DEVICES - 1, "{count}");
+        sim.sleep(10 * MS).await;
+        let mut second = connect(&environment).await;
+        second.receive(sim.now() + 3 * SECOND).await
+    });
+    assert!(matches!(repeated, Received::Nothing), "{repeated:?}");
+    fleet.environment.cluster.end();
 }

@@ -17,8 +17,8 @@ use crate::shards::Shard;
 /// acknowledged by then are delivered again.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Events that are searched for choices which a home lacks. It is more than the handover passes
-/// without telling the home.
-const SEARCHED_MAX: u64 = 8192;
+/// without telling the home, together with one of its rounds.
+const SEARCHED_MAX: u64 = 16_384;
 /// Recalls in one command.
 const RECALLS_MAX: usize = 16;
 

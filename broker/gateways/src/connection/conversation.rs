@@ -72,7 +72,11 @@ impl Conversation {
     /// Returns the client's last acknowledgements, for its home shard.
     pub(super) fn settle(&mut self) -> Option<ShardSubmission> {
         let (link, parts) = self.accepted.as_deref_mut()?;
-        let is_crowded = || self.broker.shards.get(link.home).has_backlog();
+        let is_crowded = || {
+            let home = self.broker.shards.get(link.home);
+            // Without a replica, each confirmed report would make the connection wait.
+            home.has_backlog() && home.has_replica()
+        };
         parts.queue.settlement.take(link, is_crowded)
     }
 

@@ -308,8 +308,12 @@ impl<S: ClientStream> Connection<S> {
         if successors.is_empty() && !may_lag {
             return None;
         }
+        // A successor would send the messages again whose acknowledgements are held back.
+        let settlement = Some(&mut parts.queue.settlement).filter(|_| !successors.is_empty());
+        let settled = settlement.and_then(|it| it.take(scope.link, || false));
         let (limits, packets) = (&mut self.limits, &mut self.packets);
         Some(Box::pin(async move {
+            submit(scope.broker, settled).await;
             if may_lag && !home.show_own_commands().await {
                 scope.disconnect_unavailable();
             }
