@@ -201,11 +201,11 @@ impl Node {
         };
         stored_audit::store_last(&self.cluster, LAST_AUDIT_TIMEOUT).await;
         self.cluster.vitals.announce_stop();
-        // Full memory tables take seconds to write, and so do the next steps.
+        meridian_cluster::hand_over_leads(&self.cluster.placer, half_of_the_rest()).await;
+        // Full memory tables take seconds to write, and so do thousands of connections to end.
         if let Some(storage) = self.cluster.groups.backend.storage().cloned() {
             let _awaited_by_close = tokio::task::spawn_blocking(move || storage.prepare_close());
         }
-        meridian_cluster::hand_over_leads(&self.cluster.placer, half_of_the_rest()).await;
         // One client that logs in now would use up the wait below.
         (self.broker.references.is_stopping).store(true, Ordering::Release);
         for session in self.broker.registry.all() {
