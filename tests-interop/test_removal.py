@@ -229,8 +229,6 @@ def test_an_arrival_in_late_positions_ends_a_link(world: World) -> None:
     assert "60.008" in customer.call("GET", "/track/vehicle").text
     api.report("late", "courier", -50, lat=60.002)
     until(lambda: api.get("alerts?device=courier&type=geofenceEnter")["data"])
-    # The guide promises the end within a second: the node may just have searched for an arrival.
-    time.sleep(1)
     assert "60.008" not in customer.call("GET", "/track/vehicle").text
 
 
