@@ -28,6 +28,7 @@ pub use state::{StateReader, StateWrites};
 use crate::database::collected::StateWriter;
 use crate::database::flush_times::FlushTimes;
 use crate::database::keys::{applied_key, prefix};
+use crate::database::reclaim::ReclaimGuard;
 use crate::database::space::{MeasuringThread, Space};
 use crate::database::writer::{ColumnChange, WriteCallback, WriteQueue, WriteSubmission};
 use crate::database::{COLUMNS, DIVERGED_KEY, Database, Family, OpenError};
@@ -47,6 +48,8 @@ pub struct Storage {
     _measuring: Arc<MeasuringThread>,
     // Comes after the queue: the thread ends when the queue is dropped.
     _writer: Arc<WriterThread>,
+    // Comes last: RocksDB flushes nothing after it.
+    _reclaiming: Arc<ReclaimGuard>,
 }
 
 /// The thread that writes the logs. The store is closed when the thread has ended, and the last

@@ -89,6 +89,9 @@ impl Fingerprints {
                 // `take` waits for this message, or for the end of this thread.
                 let _waiting = fixed.send(());
             });
+            // The reader of the result may end the process, so this thread must not close the store
+            // afterwards.
+            drop(storage);
             own.set(
                 index,
                 match taken {

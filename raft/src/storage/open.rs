@@ -14,6 +14,7 @@ use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
 use crate::database::keys::deleted_key;
 use crate::database::log_move::{free_moved_rows, move_logs};
+use crate::database::reclaim::ReclaimGuard;
 use crate::database::space::{Measure, Space, Volume};
 use crate::database::writer::{LogTarget, Writer, compaction_trigger};
 use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
@@ -134,6 +135,7 @@ impl Storage {
         let storage = Storage {
             versions,
             _state_writer: Arc::new(StateWriter::start(&inner).map_err(|error| engine(&error))?),
+            _reclaiming: Arc::new(ReclaimGuard(Arc::clone(&inner))),
             inner,
             queue,
             space,

@@ -37,6 +37,8 @@ pub(super) async fn topics(options: &KafkaOptions) -> Result<BTreeSet<String>, S
                 let topics = metadata.topics().iter().map(|t| t.name().to_owned());
                 (brokers.collect::<Vec<_>>(), topics.collect::<BTreeSet<_>>())
             });
+        // The process may end after the answer, and librdkafka must not run then.
+        drop(client);
         let _receiver_dropped = sender.send(metadata);
     });
     let metadata = metadata.await;

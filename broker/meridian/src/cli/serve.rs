@@ -114,7 +114,7 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
     let is_closed = close([runtime, shard_threads], deadline);
     match outcome {
         Ok(_) if restarts => Err(start_again(umask, passwords)),
-        Ok(_) if !is_closed => exit_with_open_store(),
+        outcome if !is_closed => exit_with_open_store(outcome.err()),
         outcome => outcome.map(|_| ()),
     }
 }
@@ -134,9 +134,12 @@ fn close(runtimes: [Runtime; 2], deadline: Instant) -> bool {
 }
 
 /// An ordinary exit would wait for the threads of the store, and tear down their memory.
-fn exit_with_open_store() -> ! {
+fn exit_with_open_store(failure: Option<String>) -> ! {
+    if let Some(message) = &failure {
+        logging::report_failure(message);
+    }
     logging::finish();
-    meridian_raft::exit_at_once(0)
+    meridian_raft::exit_at_once(failure.is_some().into())
 }
 
 fn log_start(server: &Server, config: &Config) {

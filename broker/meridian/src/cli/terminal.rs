@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Write as _};
+use std::time::Duration;
 
 /// Writes `bytes` to standard output at once. If that fails, the process ends: see
 /// [`end_without_output`].
@@ -20,10 +21,18 @@ pub(super) fn write_output(bytes: &[u8]) {
 /// its reader, such as `head`, needs no more lines.
 pub(super) fn end_without_output(error: &io::Error) -> ! {
     if error.kind() == ErrorKind::BrokenPipe {
-        std::process::exit(0);
+        exit(0);
     }
     print_stderr!("meridian: could not write to standard output: {error}");
-    std::process::exit(1)
+    exit(1)
+}
+
+fn exit(status: i32) -> ! {
+    // An ordinary exit would tear down memory that the threads of an open store still use.
+    if !meridian_raft::all_closed(Duration::ZERO) {
+        meridian_raft::exit_at_once(status);
+    }
+    std::process::exit(status)
 }
 
 /// `text` with control characters and invisible characters written as `\n`, `\x1b` or `\u{202e}`.
