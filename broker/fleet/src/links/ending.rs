@@ -17,6 +17,7 @@ use meridian_node::node::Node;
 use meridian_queries::device_states;
 use meridian_queries::history::{self, EventOrder, HistoryRequest, StoredEvents, TimeRange};
 use meridian_shard::log;
+use tokio::sync::Mutex;
 
 use super::error::{ArrivalError, CustomerLinkError};
 use super::stored::{self, StoredLink};
@@ -24,28 +25,26 @@ use super::stored::{self, StoredLink};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// A link says for so long that its device has arrived.
 const ARRIVED_SHOWN_MS: i64 = 3_600_000;
-/// A search that has found no arrival counts for so long. Late positions may add one without a
-/// newer fix.
-const SEARCH_AGE_MAX: Duration = Duration::from_millis(500);
+/// Shortest time between two searches for one link. The requests in between share the next one.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest wait for the searches of other requests, which pile up while they fail.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pages of events that one search for an arrival reads.
 const PAGES_MAX: usize = 10;
 
 /// The last searches in the history, by link. They limit the cost of requests without a sign-in.
 #[derive(Default)]
-pub struct ArrivalSearches(parking_lot::Mutex<HashMap<String, ArrivalSearch>>);
+pub struct ArrivalSearches(parking_lot::Mutex<HashMap<String, Arc<Mutex<ArrivalSearch>>>>);
 
-#[derive(Clone, Copy)]
+#[derive(Default)]
 struct ArrivalSearch {
-    begun: Instant,
-    /// The time of the device's last fix then.
-    fix_ms: i64,
+    begun: Option<Instant>,
     arrived_ms: Option<i64>,
 }
 
-impl ArrivalSearch {
-    fn holds_at(&self, fix_ms: i64) -> bool {
-        self.arrived_ms.is_some()
-            || self.fix_ms == fix_ms && runtime::since(self.begun) < SEARCH_AGE_MAX
+impl ArrivalSearches {
+    fn of(&self, link: &StoredLink) -> Arc<Mutex<ArrivalSearch>> {
+        Arc::clone(self.0.lock().entry(link.id().to_owned()).or_default())
     }
 }
 
@@ -60,23 +59,23 @@ pub(super) async fn arrival_ms(
     let (None, Some(fence), Some(device)) = (link.arrived_ms, &link.fence, device) else {
         return Ok(link.arrived_ms);
     };
-    let (searches, fix_ms) = (&searches.0, device.last.ts_ms);
-    let known = searches.lock().get(link.id()).copied();
-    let (begun, entered_ms) = match known.filter(|known| known.holds_at(fix_ms)) {
-        Some(known) => (known.begun, known.arrived_ms),
-        None => (runtime::now(), first_entry_ms(node, link, fence).await?),
-    };
+    let (asked, search) = (runtime::now(), searches.of(link));
+    let turn = runtime::timeout(TURN_TIMEOUT, search.lock()).await;
+    let mut search = turn.map_err(|_| ArrivalError::SearchTooLong)?;
+    // An earlier search does not count: late positions may add an arrival at any time.
+    if search.arrived_ms.is_none() && search.begun <= Some(asked) {
+        if let Some(begun) = search.begun {
+            runtime::sleep_until(begun + SEARCH_INTERVAL).await;
+        }
+        let begun = Some(runtime::now());
+        let arrived_ms = first_entry_ms(node, link, fence).await?;
+        *search = ArrivalSearch { begun, arrived_ms };
+    }
     // A device also enters without a new fix, when the fence grows or a waiting time ends.
-    let is_inside = device.fences.iter().any(|id| **id == **fence);
-    let arrived_ms = entered_ms.or(is_inside.then_some(fix_ms));
-    let id = link.id().to_owned();
-    let search = ArrivalSearch {
-        begun,
-        fix_ms,
-        arrived_ms,
-    };
-    searches.lock().insert(id, search);
-    Ok(arrived_ms)
+    if device.fences.iter().any(|id| **id == **fence) {
+        search.arrived_ms.get_or_insert(device.last.ts_ms);
+    }
+    Ok(search.arrived_ms)
 }
 
 /// The time of the first alert since the link was made that has the device enter the fence.
@@ -122,8 +121,7 @@ async fn first_entry_ms(
 pub(super) async fn sweep(node: Arc<Node>, searches: Arc<ArrivalSearches>) {
     loop {
         runtime::sleep(SWEEP_INTERVAL).await;
-        let is_kept = |id: &String, _: &mut ArrivalSearch| stored::all(&node).get(id).is_some();
-        searches.0.lock().retain(is_kept);
+        (searches.0.lock()).retain(|id, _| stored::all(&node).get(id).is_some());
         for link in stored::all(&node).list() {
             if let Err(error) = end_if_due(&node, &searches, &link).await {
                 let link = link.id();
