@@ -168,7 +168,7 @@ async fn search_others(options: &ScheduleOptions, node: &Node, last: &LastBackup
     let others = all.iter().filter(|cluster| {
         cluster.id != last.cluster_id
             && !cluster.is_replaced(&all)
-            && now_s().saturating_sub(cluster.last_s) < options.keep.as_secs()
+            && now_s(node).saturating_sub(cluster.last_s) < options.keep.as_secs()
     });
     let others: Vec<String> = others.map(ClusterBackups::in_words).collect();
     let problems = &node.cluster.problems;

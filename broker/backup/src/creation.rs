@@ -86,11 +86,15 @@ pub struct Created {
 
 impl Creation {
     /// Checks that the archive can be written, and looks for data that it has already. `is_full`:
-    /// store all data again, because some may be damaged.
+    /// store all data again, because some may be damaged. The backup is named after `now`.
     ///
     /// # Errors
     /// The archive cannot be read or written.
-    pub async fn begin(archive: Arc<Archive>, is_full: bool) -> Result<Self, ArchiveError> {
+    pub async fn begin(
+        archive: Arc<Archive>,
+        is_full: bool,
+        now: SystemTime,
+    ) -> Result<Self, ArchiveError> {
         archive.probe().await?;
         let begun = runtime::now();
         let Listed {
@@ -103,7 +107,7 @@ impl Creation {
         let mut creation = Creation {
             archive,
             begun,
-            taken_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
+            taken_at: humantime::format_rfc3339_seconds(now).to_string(),
             base: None,
             known: HashMap::new(),
             days: HashMap::new(),
@@ -365,11 +369,10 @@ mod tests {
 
     /// Makes a backup with data of `days` ago.
     async fn create(archive: &Arc<Archive>, days: u32, parts: &[&str], is_full: bool) -> Created {
-        let creation = Creation::begin(Arc::clone(archive), is_full).await;
-        let mut creation = creation.unwrap();
         let taken_at = SystemTime::now() - days * DAY;
-        creation.taken_at = humantime::format_rfc3339_seconds(taken_at).to_string();
+        let creation = Creation::begin(Arc::clone(archive), is_full, taken_at).await;
         creation
+            .unwrap()
             .run(stream::iter(sent(parts)).boxed())
             .await
             .unwrap()
@@ -441,7 +444,7 @@ mod tests {
     async fn an_interrupted_backup_does_not_count_and_is_deleted_later() {
         let folder = tempfile::tempdir().unwrap();
         let archive = open(folder.path(), None);
-        let creation = Creation::begin(Arc::clone(&archive), false).await;
+        let creation = Creation::begin(Arc::clone(&archive), false, SystemTime::now()).await;
         let mut frames = sent(&["ann,", "bob,"]);
         frames.pop();
         let stored = creation.unwrap().run(stream::iter(frames).boxed()).await;

@@ -11,9 +11,13 @@ use crate::ancestry::Backup;
 use crate::manifest::Manifest;
 
 impl Manifest {
-    /// Whether an `older` backup has data that this one could not get.
+    /// Whether an `older` backup has data that this one could not get. The last backup at which a
+    /// group had a leader is needed, too: the copy of the log since then may have more entries.
     pub(crate) fn needs(&self, older: &Manifest) -> bool {
-        self.gaps.groups().any(|group| self.is_behind(older, group))
+        let had_leader = |group: &str| {
+            older.groups().contains(group) && older.gaps.groups().all(|of| of != group)
+        };
+        (self.gaps.groups()).any(|group| self.is_behind(older, group) || had_leader(group))
             || (self.gaps.days.iter()).any(|day| older.file_of_day(day).is_some())
     }
 
@@ -127,7 +131,7 @@ pub(crate) mod tests {
                 (&*best.unwrap().0, from_ms),
                 (expected, older[1].1.begun_ms())
             );
-            assert_eq!(older[0].1.needs(&older[1].1), index < 5);
+            assert!(older[0].1.needs(&older[1].1));
         }
     }
 

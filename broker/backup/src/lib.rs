@@ -45,7 +45,7 @@ pub use export::{AuthPaths, ExportError, answer_other_nodes, export};
 pub use history::{ArchiveIndex, GiveUpError, GivenUp, VerifiedHistory, give_up};
 pub use log::{LogReplayError, Plan, UNCOPIED_BYTES_MAX, replay};
 pub use manifest::{Manifest, StoredFile};
-pub use records::{LastBackup, ancestry_entry, last_s, note};
+pub use records::{LastBackup, ancestry_entry, last_s, last_scheduled_s, note};
 pub use retention::{KEEP_AGE_MIN, PruneError, RetentionRules, prune};
 pub use schedule_state::{BackupSchedule, ScheduleOptions};
 pub use shard_backup::{ShardBackup, ShardRestoreError};

@@ -13,6 +13,7 @@ use meridian_shard::log::MetaEntry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::manifest::Manifest;
 use crate::stream::Ancestry;
 
 /// By group: the first entry that the copy of the log lacks. It lacks all entries of other groups.
@@ -25,6 +26,9 @@ pub struct LastBackup {
     pub name: String,
     /// Identifies its key, if it is encrypted.
     pub(crate) key: Option<String>,
+    /// The time of the data in the last scheduled backup without gaps, epoch seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) complete_s: Option<u64>,
     /// When the schedule last read a whole backup, epoch seconds.
     pub verified_s: Option<u64>,
     /// Whether that has found damage in this one.
@@ -122,6 +126,14 @@ pub fn last_s(node: &Node) -> Option<u64> {
     meta.facts().numbers(facts::BACKUP).first().copied()
 }
 
+/// The same for the backups of the schedule. Others may be in another folder, and delete no old
+/// data, so they do not put off the next scheduled one.
+pub fn last_scheduled_s(node: &Node) -> Option<u64> {
+    let noted = LastBackup::read(node).and_then(|last| last.complete_s);
+    // Release 0.3 does not note it.
+    noted.or_else(|| last_s(node))
+}
+
 /// Tells the cluster that a backup with the data of `taken_s` is complete.
 pub async fn note(node: &Node, taken_s: u64) -> Result<(), CommandRefusal> {
     if last_s(node) < Some(taken_s) {
@@ -146,6 +158,20 @@ impl LastBackup {
 }
 
 impl Series {
+    /// The series that begins with a backup. Its folder has the entries before `uncopied` already:
+    /// they were sent while the backup was stored, and the nodes may have purged them since.
+    pub(crate) fn after(name: &str, manifest: &Manifest, uncopied: &Uncopied) -> Self {
+        let entries = manifest.summary.iter().flat_map(|of| &of.last_entries);
+        let begins = entries.map(|(group, last)| {
+            let sent = uncopied.get(group).copied().unwrap_or_default();
+            (group.clone(), sent.max(last.index + 1))
+        });
+        Series {
+            first: name.to_owned(),
+            begins: begins.collect(),
+        }
+    }
+
     /// The progress of all nodes together.
     pub(crate) fn progress(&self, node: &Node) -> LogCopyProgress {
         let mut all = LogCopyProgress {
@@ -192,6 +218,15 @@ mod tests {
     use meridian_cluster::table::put_entry;
 
     use super::*;
+
+    #[test]
+    fn a_new_series_begins_behind_its_backup_and_behind_the_entries_in_its_folder() {
+        let (name, manifest) = crate::gaps::tests::of_hel(1, Some(10));
+        for (uncopied, expected) in [(5, 11), (5000, 5000)] {
+            let series = Series::after(&name, &manifest, &[("hel".to_owned(), uncopied)].into());
+            assert_eq!(series.begins["hel"], expected);
+        }
+    }
 
     #[test]
     fn the_progress_of_a_node_is_stored_as_release_0_3_reads_it() {

@@ -82,7 +82,8 @@ fn is_expired(backup: &Manifest, all: &[Backup], now_s: u64, keep: Duration) -> 
     let replaces = |later: &Manifest| {
         later.origin.continues(&backup.origin.cluster_id)
             && later.taken_at > backup.taken_at
-            && is_older(later, UNUSED_AGE_MIN)
+            // The moments before `later` can be restored only from an earlier backup.
+            && is_older(later, KEEP_AGE_MIN.max(UNUSED_AGE_MIN))
             && !later.needs(backup)
     };
     is_older(backup, keep.max(KEEP_AGE_MIN)) && all.iter().any(|(_, later)| replaces(later))
@@ -204,14 +205,16 @@ mod tests {
 
     #[test]
     fn only_old_backups_with_a_settled_successor_expire() {
-        let cases: [(&[u64], &[&str]); 7] = [
+        let cases: [(&[u64], &[&str]); 8] = [
             (&[60, 69, 71, 99], &["a-60", "a-69"]),
             // The last good backup stays, however old it is.
             (&[10], &[]),
             (&[10, 20], &["a-10"]),
             // A backup that begins now may still use the last one but one.
             (&[20, 99], &[]),
-            (&[20, 97, 99], &["a-20"]),
+            // Each moment of the last three days can be restored.
+            (&[20, 97, 99], &[]),
+            (&[20, 96, 99], &["a-20"]),
             // A clock was wrong.
             (&[20, 900], &[]),
             (&[], &[]),
@@ -238,6 +241,17 @@ mod tests {
         assert_eq!(expired(&all), ["a-10", "a-30"]);
         all.push(of_hel(91, Some(3)));
         assert_eq!(expired(&all), ["a-10", "a-20", "a-30"]);
+    }
+
+    #[test]
+    fn the_last_backup_at_which_a_shard_had_a_leader_stays() {
+        let mut all = vec![
+            of_hel(5, Some(50)),
+            of_hel(10, Some(100)),
+            of_hel(90, Some(150)),
+        ];
+        all[2].1.gaps.leaderless.insert("hel".to_owned());
+        assert_eq!(expired(&all), ["a-5"]);
     }
 
     #[test]

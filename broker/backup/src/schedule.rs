@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -24,9 +24,9 @@ use crate::creation::{Created, Creation, CreationError, Frames};
 use crate::export::{ExportError, export};
 use crate::export_sources::ExportSources;
 use crate::manifest::InvalidBackupTime;
-use crate::records::{LastBackup, Series, identity, last_s, note};
+use crate::records::{LastBackup, Series, Uncopied, identity, last_scheduled_s, note};
 use crate::retention::{RetentionRules, prune};
-use crate::schedule_state::{BackupPresence, BackupSchedule, POLL_INTERVAL, now_s};
+use crate::schedule_state::{BackupPresence, BackupSchedule, POLL_INTERVAL, cluster_time, now_s};
 use crate::stream::Frame;
 use crate::{history, log};
 
@@ -265,7 +265,9 @@ impl BackupSchedule {
             Some(BackupCause::Unreadable)
         } else if may_repair && last.series.progress(node).has_gap {
             Some(BackupCause::Gap)
-        } else if now >= not_before.regular && is_due(last_s(node), now_s(), self.options.every) {
+        } else if now >= not_before.regular
+            && is_due(last_scheduled_s(node), now_s(node), self.options.every)
+        {
             Some(BackupCause::Time)
         } else {
             (now >= not_before.completion && !last.gaps.is_empty())
@@ -281,7 +283,7 @@ impl BackupSchedule {
     ) -> Result<(), ScheduledBackupError> {
         let archive = Arc::new(self.options.open()?);
         let is_full = cause == BackupCause::Damage;
-        let creation = Creation::begin(Arc::clone(&archive), is_full).await?;
+        let creation = Creation::begin(Arc::clone(&archive), is_full, cluster_time(&node)).await?;
         let frames = export(&node, self.paths.clone(), Some(creation.known_days())).await?;
         let created = creation.run(decoded(frames)).await?;
         tracing::info!(
@@ -301,12 +303,12 @@ impl BackupSchedule {
         if is_full
             || is_due(
                 last.verified_s,
-                now_s(),
+                now_s(&node),
                 interval.min(VERIFICATION_INTERVAL_MAX),
             )
         {
             let damaged = archive.verify(&created.manifest).await;
-            last.verified_s = Some(now_s());
+            last.verified_s = Some(now_s(&node));
             last.is_damaged = !damaged.is_empty();
             last.note(&lead).await?;
             if let Some(damage) = damaged.into_iter().next() {
@@ -323,25 +325,28 @@ impl BackupSchedule {
     /// folder with the same key, and the copy of the log has no gap.
     async fn record(&self, node: &Node, created: &Created) -> LastBackup {
         let Created { name, manifest, .. } = created;
-        let mut earlier = LastBackup::read(node);
-        if let Some(last) = &earlier
-            && (last.series.progress(node).has_gap
-                || look_for(&self.options, last).await.ok() != Some(BackupPresence::Readable))
-        {
-            earlier = None;
-        }
-        let new_series = || {
-            let entries = manifest.summary.iter().flat_map(|of| &of.last_entries);
-            let begins = entries.map(|(group, last)| (group.clone(), last.index + 1));
-            Series {
-                first: name.clone(),
-                begins: begins.collect(),
-            }
+        let (mut earlier, mut uncopied) = (LastBackup::read(node), Uncopied::new());
+        let complete_s = match manifest.gaps.is_empty() {
+            true => manifest.taken_s().ok(),
+            false => earlier.as_ref().and_then(|last| last.complete_s),
         };
+        if let Some(last) = &earlier {
+            let is_here =
+                look_for(&self.options, last).await.ok() == Some(BackupPresence::Readable);
+            let progress = last.series.progress(node);
+            if is_here {
+                uncopied = progress.uncopied;
+            }
+            if !is_here || progress.has_gap {
+                earlier = None;
+            }
+        }
+        let new_series = || Series::after(name, manifest, &uncopied);
         LastBackup {
             cluster_id: manifest.origin.cluster_id.clone(),
             name: name.clone(),
             key: manifest.key.clone(),
+            complete_s,
             verified_s: earlier.as_ref().and_then(|last| last.verified_s),
             is_damaged: false,
             gaps: manifest.gaps.in_words(),
@@ -357,7 +362,7 @@ impl BackupSchedule {
             cluster: None,
         };
         let problems = &node.cluster.problems;
-        let pruned = match prune(archive, SystemTime::now(), rules).await {
+        let pruned = match prune(archive, cluster_time(node), rules).await {
             Ok(pruned) => pruned,
             Err(error) => {
                 let reason = format!("old backups could not be deleted: {error}");

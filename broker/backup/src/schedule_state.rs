@@ -2,10 +2,10 @@
 //! checks, and the copy of the log.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
+use meridian_node::node::Node;
 use parking_lot::Mutex;
 
 use crate::archive::{Archive, ArchiveLocation};
@@ -117,7 +117,15 @@ impl Sending {
     }
 }
 
-/// The present time, epoch seconds.
-pub(crate) fn now_s() -> u64 {
-    u64::try_from(wall_ms() / 1000).unwrap_or_default()
+/// The present time by the median of all nodes' clocks. By a clock that is far ahead, nearly all
+/// backups would be old enough for their deletion.
+pub(crate) fn cluster_time(node: &Node) -> SystemTime {
+    let now_ms = node.cluster.tracking.dispatch.clocks.now_ms();
+    UNIX_EPOCH + Duration::from_millis(u64::try_from(now_ms).unwrap_or_default())
+}
+
+/// The same in epoch seconds.
+pub(crate) fn now_s(node: &Node) -> u64 {
+    let since = cluster_time(node).duration_since(UNIX_EPOCH);
+    since.unwrap_or_default().as_secs()
 }

@@ -172,7 +172,8 @@ pub(crate) async fn schedule(State(api): ApiState) -> Json<BackupStatus> {
             encrypted: options.key_file.is_some(),
         }
     });
-    let next = schedule.and_then(|schedule| last?.checked_add(schedule.options.every));
+    let scheduled_at = meridian_backup::last_scheduled_s(&api.node).map(Duration::from_secs);
+    let next = schedule.and_then(|schedule| scheduled_at?.checked_add(schedule.options.every));
     let log = schedule.and_then(|schedule| {
         let (every, sending) = (schedule.options.log_every?, schedule.sending());
         Some(BackupLogStatus {

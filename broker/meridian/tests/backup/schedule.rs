@@ -1,5 +1,9 @@
 //! The schedule finds backups that could not be restored, and makes better ones.
 
+use std::time::SystemTime;
+
+use meridian_chaos_tests::shim::Slot;
+
 use super::*;
 use crate::membership::configure;
 
@@ -99,4 +103,43 @@ fn a_damaged_object_that_later_backups_would_share_is_found_and_stored_again() {
     node.until("the end of the problem", || {
         !has_problem(&node, "backup_failed")
     });
+}
+
+#[test]
+fn backups_by_hand_do_not_put_off_the_scheduled_ones() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Broker::start(&section(folder.path(), "every = \"3s\""));
+    let first = scheduled_after(&node, "");
+    node.until("the next scheduled backup", || {
+        // With this request, `meridian backup create` reports a backup in any folder.
+        let now = humantime::format_rfc3339_seconds(SystemTime::now());
+        let url = format!("http://127.0.0.1:{}/api/v1/backup", node.http);
+        let request = ureq::put(url).content_type("application/json");
+        request.send(format!("{{\"taken_at\":\"{now}\"}}")).unwrap();
+        node.get("backup")["last_scheduled"] != first
+    });
+}
+
+#[test]
+fn a_leader_whose_clock_is_a_year_ahead_deletes_no_backup() {
+    const YEAR_MS: i64 = 366 * 86_400_000;
+    let folder = tempfile::tempdir().unwrap();
+    let schedule = section(folder.path(), "every = \"1s\"");
+    let mut cluster = Cluster::start(3, &format!("{CONFIG}{schedule}"));
+    let first = scheduled_after(&cluster.nodes[0], "");
+    scheduled_after(&cluster.nodes[0], &first);
+    let wrong = cluster.leader("meta", 0);
+    let faults = cluster.nodes[wrong].restart_with_faults();
+    cluster.wait_for_all_replicas();
+    cluster.lead(&[("meta", wrong)]);
+    faults.set(Slot::ClockMs, YEAR_MS).unwrap();
+    // One backup may have begun before, and the deletions follow the note of a backup.
+    let mut last = scheduled_after(&cluster.nodes[wrong], "");
+    for _ in 0..3 {
+        last = scheduled_after(&cluster.nodes[wrong], &last);
+    }
+    let rows = listed(&[folder.path().to_str().unwrap()]);
+    assert!(rows.iter().any(|row| row["name"] == first), "{rows:?}");
+    let soon = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(60));
+    assert!(last < soon.to_string().replace(['-', ':'], ""), "{last}");
 }

@@ -105,7 +105,8 @@ fn store(
     runtime: &Runtime,
     received: &AtomicU64,
 ) -> Result<Created, CreationError> {
-    let creation = runtime.block_on(Creation::begin(Arc::clone(archive), args.full))?;
+    let begun = Creation::begin(Arc::clone(archive), args.full, std::time::SystemTime::now());
+    let creation = runtime.block_on(begun)?;
     let body = serde_json::json!({ "known_days": creation.known_days().to_string() }).to_string();
     std::thread::scope(|scope| {
         let (frames, mut ready) = mpsc::channel(FRAMES_MAX);
