@@ -171,6 +171,13 @@ impl Layout {
         self
     }
 
+    /// Lets a test add these regions.
+    #[must_use]
+    pub fn with_new_regions(mut self, regions: &[&'static str]) -> Self {
+        self.new_regions = regions.to_vec();
+        self
+    }
+
     fn homes(sim: &Sim) -> Self {
         if sim.seed % 2 == 1 {
             let mut layout = Self::light(sim, None);

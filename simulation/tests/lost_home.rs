@@ -201,3 +201,16 @@ fn a_leader_keeps_the_events_for_the_queues_of_a_home_that_it_has_yet_to_apply()
     assert_eq!((numbers.len() as u64, lost), (COUNT, 0));
     cluster.end();
 }
+
+#[test]
+fn a_region_takes_publishes_after_a_request_to_remove_it_while_a_home_is_lost() {
+    let sim = Sim::new(0);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = start_without_home(&sim, |_| {});
+    sim.run_until(sim.now() + 5 * SECOND, || false);
+    let answer = failovers::remove_region(&environment.cluster, 1, "ams");
+    call(&sim, CLIENTS, publish(environment.clone(), 1..2));
+    let refusal = answer.unwrap_err().to_string();
+    assert!(refusal.contains("shard oulu has no majority"), "{refusal}");
+    environment.cluster.end();
+}

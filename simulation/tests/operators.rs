@@ -13,7 +13,8 @@ use meridian_simulation::layout::{Layout, Scenario, THREE_NODES};
 use meridian_simulation::sim::{SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
-use crate::support::{WAIT_MAX, start, start_with};
+use crate::support::failovers::{call, remove_region};
+use crate::support::{WAIT_MAX, environment_with, start, start_with};
 
 fn member(cluster: &Cluster, id: u64) -> Arc<Member> {
     let node = cluster.node(id).expect("it serves");
@@ -101,5 +102,23 @@ fn a_node_that_is_connected_to_another_node_is_not_lost() {
         sim.run_until(sim.now() + WAIT_MAX, || answer.lock().is_some());
         assert_eq!(*answer.lock(), Some(witness));
     }
+    cluster.end();
+}
+
+#[test]
+fn a_region_is_not_closed_while_a_move_out_of_it_waits_for_a_stopped_node() {
+    let sim = Sim::new(0);
+    let _guard = SimRuntime::enter(&sim);
+    let layout = Layout::with_region("us").with_new_regions(&["us-east"]);
+    let cluster = environment_with(&sim, layout).cluster;
+    cluster.crash(3);
+    sim.run_until(sim.now() + 8 * SECOND, || false);
+    let member = member(&cluster, 1);
+    call(&sim, 1, async move {
+        member.regions.add_region("us-east").await.unwrap()
+    });
+    sim.run_until(sim.now() + 15 * SECOND, || false);
+    let refusal = remove_region(&cluster, 1, "us").unwrap_err().to_string();
+    assert!(refusal.contains("region us-east"), "{refusal}");
     cluster.end();
 }

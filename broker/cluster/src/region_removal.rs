@@ -64,6 +64,16 @@ pub enum NotRemoved {
         /// The sinks that need them.
         needed: NeededBySinks,
     },
+    /// The removal would wait for another shard, and so would the publishes to the region.
+    #[error(
+        "region {region} cannot be removed while shard {shard} has no majority: start its nodes, and repeat the command"
+    )]
+    ShardDown {
+        /// The region.
+        region: String,
+        /// A shard whose sessions must get the last events of the region.
+        shard: String,
+    },
     /// Nothing was done, because no replica of the shard has answered.
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
@@ -78,7 +88,7 @@ pub enum NotRemoved {
     },
 }
 
-/// The node whose sinks may not have written all events of a shard.
+/// Why sinks may not have written all events of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NeededBySinks {
     /// The node answers.
@@ -90,6 +100,11 @@ pub enum NeededBySinks {
          (`meridian cluster evict {0}`)"
     )]
     Unreachable(NodeId),
+    /// The shard has no leader, or a new one.
+    #[error(
+        "no node that answers knows that the sinks have written all of them: see `meridian sink list`"
+    )]
+    Unknown,
 }
 
 /// Lists the contents of a shard, each with the way to remove it.
@@ -174,6 +189,9 @@ pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRe
             needed,
         });
     }
+    if !found.removing {
+        check_can_finish(local, &found)?;
+    }
     // From now on the shard is not split, and no other region comes from it.
     let announced = step_removal(local, &found.name, false).await;
     announced.map_err(unconfirmed)?;
@@ -196,6 +214,29 @@ pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRe
         tracing::debug!(region, %error, "Could not record yet that the region keeps its shard");
     }
     Err(not_empty(*contents))
+}
+
+/// Refuses a removal that would have to wait for an absent node. A closed shard cannot be opened
+/// again, and all publishes to its region wait until the removal has gone on.
+fn check_can_finish(local: &RegionShards, region: &log::Region) -> Result<(), NotRemoved> {
+    if let Some(later) = moving_out_of(&local.groups.meta.lock(), region) {
+        return Err(Unremovable::Moving(region_of(later).to_owned()).into());
+    }
+    let shards = &local.groups.shards;
+    let mut others = shards.iter().filter(|shard| shard.name != region.name);
+    match others.find(|shard| shard.is_down() && shards.may_have_sessions(shard)) {
+        Some(down) => Err(NotRemoved::ShardDown {
+            region: region_of(region).to_owned(),
+            shard: down.name.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// A region whose move out of the shard of `region` is not over.
+fn moving_out_of<'a>(meta: &'a MetaState, region: &log::Region) -> Option<&'a log::Region> {
+    let mut regions = meta.regions();
+    regions.find(|later| !later.settled && later.sources.contains(&region.name))
 }
 
 fn close_command(local: &RegionShards, region: &log::Region) -> log::command::Body {
@@ -223,7 +264,7 @@ async fn step_removal(
     local.groups.meta.change(entry).await.map(|_| ())
 }
 
-/// Returns a node whose sinks may still need events of the shard.
+/// Returns why sinks may still need events of the shard.
 async fn needed_by_sinks(
     local: &RegionShards,
     shard: &Shard,
@@ -246,6 +287,15 @@ async fn needed_by_sinks(
         {
             return Ok(Some(needed));
         }
+    }
+    // Only a leader counts its shared sinks above, and there may be none. A leader of release 0.3
+    // would not report them here.
+    let shared = standings.values().flatten();
+    if let Some(written) = shared.filter_map(|it| it.written_shared).max()
+        && shards.have_format_7.load(Ordering::Acquire)
+        && has_events_for_sinks(shards, shard, topics, Offset(written)).await?
+    {
+        return Ok(Some(NeededBySinks::Unknown));
     }
     Ok(None)
 }
@@ -401,9 +451,10 @@ impl Removals {
 async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), String> {
     let (to, is_needed) = {
         let meta = local.groups.meta.lock();
-        let comes_from_it =
-            |later: &log::Region| !later.settled && later.sources.contains(&region.name);
-        (meta.shards_after(region), meta.regions().any(comes_from_it))
+        (
+            meta.shards_after(region),
+            moving_out_of(&meta, region).is_some(),
+        )
     };
     if is_needed {
         return Err("another region is still moving out of its shard".to_owned());

@@ -379,7 +379,12 @@ impl RegionShards {
             routed: stage == Some(MoveStage::Routed),
             closed: stage != Some(MoveStage::Routed) && shard.outline().is_closed(),
             returned: stage.is_none(),
-            written: shard.written.load().map_or(u64::MAX, |written| written.0),
+            written: shard
+                .written
+                .here
+                .load()
+                .map_or(u64::MAX, |written| written.0),
+            written_shared: shard.written.shared.load().map(|written| written.0),
             configured: (configured.names.iter()).any(|name| name == region_of(&region)),
         }
     }

@@ -205,7 +205,11 @@ async fn report_unread(
             let here = sinks.iter();
             let here = here.filter(|(scope, _)| leads || stores && *scope == DestinationScope::Own);
             let written = here.map(|(_, sink)| sink.cursor(&shard.name)).min();
-            shard.written.store(written.map(Offset));
+            shard.written.here.store(written.map(Offset));
+            let shared = sinks.iter();
+            let shared = shared.filter(|(scope, _)| *scope == DestinationScope::Shared);
+            let written = shared.map(|(_, sink)| sink.cursor(&shard.name)).min();
+            shard.written.shared.store(written.map(Offset));
         }
         runtime::sleep_interval(REPORT_INTERVAL).await;
     }

@@ -25,6 +25,24 @@ impl SharedOffset {
     }
 }
 
+/// The offsets below which sinks have written the events of a shard; `None` without such sinks.
+#[derive(Debug)]
+pub struct WrittenEvents {
+    /// The sinks that write the shard on this node now.
+    pub here: SharedOffset,
+    /// The sinks with a shared destination, also while another node leads the shard.
+    pub shared: SharedOffset,
+}
+
+impl WrittenEvents {
+    pub(crate) fn new(offset: Option<Offset>) -> Self {
+        WrittenEvents {
+            here: SharedOffset::new(offset),
+            shared: SharedOffset::new(offset),
+        }
+    }
+}
+
 fn to_number(offset: Option<Offset>) -> u64 {
     offset.map_or(NONE, |offset| offset.0)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use futures::FutureExt as _;
+use meridian_cluster::NotRemoved;
 use meridian_node::node::Node;
 use meridian_shard::{META_GROUP, Offset, log};
 use meridian_simulation::clients::Environment;
@@ -88,6 +89,17 @@ pub fn leader(cluster: &Cluster, group: &str) -> Arc<Node> {
     });
     let leader = cluster.leader_of(group).map(|(node, _)| node);
     leader.unwrap_or_else(|| panic!("seed {}: {group} has no leader", cluster.sim.seed))
+}
+
+/// Asks node `id` to remove a region that the cluster was started with.
+pub fn remove_region(cluster: &Cluster, id: u64, name: &'static str) -> Result<(), NotRemoved> {
+    for node in cluster.ids.iter().filter_map(|id| cluster.node(*id)) {
+        meridian_cluster::set_configured_regions(&node.cluster.regions, Vec::new()).unwrap();
+    }
+    let node = cluster.node(id).unwrap();
+    call(&cluster.sim, id, async move {
+        meridian_cluster::remove_region(&node.cluster.regions, name).await
+    })
 }
 
 /// Runs `request` as a task of `owner`, and waits for its result.

@@ -197,9 +197,9 @@ pub(crate) async fn remove(
         let detail = error.to_string();
         match error {
             NotRemoved::Unremovable(Unremovable::Unknown(_)) => HttpProblem::not_found(detail),
-            NotRemoved::Unconfirmed { .. } | NotRemoved::Unanswered(_) => {
-                HttpProblem::unavailable(detail)
-            }
+            NotRemoved::Unconfirmed { .. }
+            | NotRemoved::Unanswered(_)
+            | NotRemoved::ShardDown { .. } => HttpProblem::unavailable(detail),
             _ => HttpProblem::conflict(detail),
         }
     })?;

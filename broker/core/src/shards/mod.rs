@@ -118,8 +118,9 @@ pub(crate) use ticks::TickPhase;
 pub use ticks::Ticks;
 use tokio::sync::{oneshot, watch};
 pub(crate) use upkeep::run as run_upkeep;
+pub use upkeep::store_suppressed_fixes;
 
-use crate::offset::SharedOffset;
+use crate::offset::{SharedOffset, WrittenEvents};
 use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
 
 /// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
@@ -170,9 +171,8 @@ pub struct Shard {
     pub(crate) given_up: GivenUpEvents,
     /// All sinks of this node have read the events below this offset; `None` if there are no sinks.
     pub unread: SharedOffset,
-    /// The sinks that write the events of this shard on this node have written those below this
-    /// offset; `None` if there are no such sinks.
-    pub written: SharedOffset,
+    /// How far the sinks have written the events.
+    pub written: WrittenEvents,
     /// The events that sinks with a shared destination may write.
     pub exports: watch::Sender<Exports>,
     /// Whether the region of this shard was removed, and this node has stopped using the shard.

@@ -24,7 +24,7 @@ use super::serving_lease::ServingLease;
 use super::ticks::Ticks;
 use super::unapplied::Unapplied;
 use super::{EventTail, ExcerptProgress, Exports, Proposal, RelayedFixes, Shard, TailMemory};
-use crate::offset::SharedOffset;
+use crate::offset::{SharedOffset, WrittenEvents};
 use crate::router::ShardIndex;
 
 /// Maximum number of publishes that wait for a batch to the leader. Under overload, a device that
@@ -140,7 +140,7 @@ impl ShardContext {
             referred_from: AtomicU64::new(0),
             given_up: GivenUpEvents::default(),
             unread: SharedOffset::new(self.unread),
-            written: SharedOffset::new(self.unread),
+            written: WrittenEvents::new(self.unread),
             // Until the regions of the cluster are known.
             exports: watch::Sender::new(Exports::Below(Offset(0))),
             removed: AtomicBool::new(false),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_shard::log;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::retention::{EventLimits, Retention};
 use super::{Proposal, Shard, Shards, Waiter};
@@ -26,6 +26,8 @@ const SEEN_INTERVAL: Duration = Duration::from_secs(30);
 const SEEN_IN_SILENCE: i64 = 3;
 /// Maximum number of devices in one note.
 const SEEN_MAX: usize = 1000;
+/// Longest wait for the notes before a leader leaves.
+const LAST_NOTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs for shard `index` until `stop` is set.
 pub(crate) async fn run(
@@ -83,11 +85,38 @@ fn seen_interval(shard: &Shard) -> Duration {
     })
 }
 
-async fn note_seen(shard: &Shard) {
+/// Puts the suppressed fixes of the shard `name` into its log. Call this before the node stops
+/// leading it: no other node has them, and they would be missing in the history.
+pub async fn store_suppressed_fixes(shards: &Arc<Shards>, name: &str) {
+    let Some(shard) = shards.named(name).filter(|shard| shard.leading.leads()) else {
+        return;
+    };
+    let (shards, index) = (Arc::clone(shards), shard.index);
+    let (done, is_done) = oneshot::channel::<()>();
+    // A note that is taken must be submitted, even if the caller stops waiting.
+    let _detached = runtime::spawn(async move {
+        let shard = shards.get(index);
+        // The log applies commands in order, so the answer to a tick is that to the notes.
+        if note_seen(shard).await
+            && let Err(refusal) = shard
+                .propose(log::command::Body::Tick(log::Tick::default()))
+                .await
+        {
+            tracing::debug!(shard = shard.name, %refusal, "Could not store the last suppressed fixes");
+        }
+        drop(done);
+    });
+    let _stored_or_late = runtime::timeout(LAST_NOTES_TIMEOUT, is_done).await;
+}
+
+/// Returns whether there was anything to note.
+async fn note_seen(shard: &Shard) -> bool {
+    let mut has_noted = false;
     loop {
         let Some(seen) = shard.admission.lock().take_seen(SEEN_MAX) else {
-            return;
+            return has_noted;
         };
+        has_noted = true;
         let devices = seen.devices.iter();
         let waiter = Waiter::Seen(devices.map(|device| device.device.clone()).collect());
         let command = log::command::Body::LastSeen(seen);

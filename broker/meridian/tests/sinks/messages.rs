@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::postgres::Postgres;
 use super::{events_of_file, meridian, wait_for_sinks};
 use crate::support::client::{Client, Login, publication};
-use crate::support::{Broker, Cluster};
+use crate::support::{Broker, Cluster, free_port};
 
 const TOPIC: &str = "can/hel/truck-7/engine/rpm";
 /// All messages of a device are in one shard, so they keep their order.
@@ -193,4 +193,34 @@ fn a_region_is_not_removed_before_a_sink_has_written_its_messages() {
         assert!(Instant::now() < deadline, "{}", broker.log());
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+#[test]
+fn a_region_with_unwritten_messages_is_not_removed_when_its_leader_is_lost() {
+    let url = format!("http://127.0.0.1:{}/events", free_port());
+    let hook = format!("[sinks.hook]\ntype = \"webhook\"\nurl = {url:?}\ntopics = [\"can/#\"]\n");
+    let mut cluster = Cluster::start(3, &format!("{SHARDING}{hook}"));
+    let (code, _, stderr) = meridian(&["region", "add", "olu"], &cluster.nodes[0]);
+    assert_eq!(code, Some(0), "{stderr}");
+    cluster.wait_for_all_replicas();
+    for node in &cluster.nodes {
+        node.until("the region to be settled", || {
+            let regions = node.get("regions");
+            let mut all = regions["data"].as_array().unwrap().iter();
+            all.any(|it| it["region"] == "olu" && it["settled"] == true)
+        });
+    }
+    let lost = cluster.leader("olu", 0);
+    let other = (lost + 1) % 3;
+    let mut client = connected(cluster.nodes[other].mqtt);
+    let reason = client.publish("can/olu/truck-7/engine/rpm", &payload(1), QoS::AtLeastOnce);
+    assert!(!reason.is_error(), "{reason:?}");
+    let is_refused = |node: &Broker| {
+        meridian(&["region", "rm", "olu"], node)
+            .2
+            .contains("sink list")
+    };
+    assert!(is_refused(&cluster.nodes[other]));
+    cluster.nodes[lost].kill();
+    assert!(is_refused(&cluster.nodes[other]));
 }
