@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_core::peers::{Peers, received_within};
-use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards};
+use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards, store_suppressed_fixes};
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, GroupStatus, Transport};
 use meridian_shard::{META_GROUP, MetaReply, log};
@@ -98,6 +98,7 @@ impl LocalGroups {
             self.meta.group().transfer_leader(to).await
         } else {
             let shard = self.shards.named(group).ok_or("unknown group")?;
+            store_suppressed_fixes(&self.shards, group).await;
             shard.group.transfer_leader(to).await
         };
         transferred.map_err(|error| error.to_string())

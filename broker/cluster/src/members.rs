@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use meridian_base::runtime;
 use meridian_core::agreed::Agreed;
 use meridian_core::peers::received_within;
-use meridian_core::shards::Shard;
+use meridian_core::shards::{Shard, store_suppressed_fixes};
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, MembersProgress};
 use meridian_shard::log::{ClusterNode, Placement};
@@ -257,7 +257,7 @@ fn give_up<'a>(
     let votes = group.status().voters.contains_key(&to);
     let transfer = async move {
         if has_state(placer, group, to).await {
-            hand_over(group, to).await;
+            hand_over(placer, group, to).await;
         }
     };
     (votes && is_ready(placer, group, to)).then(|| transfer.boxed())
@@ -292,7 +292,7 @@ async fn step(
         && is_ready(placer, group, to)
     {
         if can_do_all_work(placer, group, to).await {
-            hand_over(group, to).await;
+            hand_over(placer, group, to).await;
         }
         return;
     }
@@ -323,10 +323,11 @@ async fn step(
         return;
     }
     *transferred = Some(runtime::now());
-    hand_over(group, to).await;
+    hand_over(placer, group, to).await;
 }
 
-async fn hand_over(group: &AnyGroup, to: NodeId) {
+async fn hand_over(placer: &GroupPlacer, group: &AnyGroup, to: NodeId) {
+    store_suppressed_fixes(&placer.groups.shards, group.name()).await;
     match group.transfer_leader(to).await {
         Ok(()) => tracing::info!(
             group = group.name(),

@@ -4,7 +4,7 @@ use meridian_mqtt::packet::{QoS, Version};
 use serde_json::{Value, json};
 
 use crate::support::client::{Client, Login};
-use crate::support::{Broker, now_ms};
+use crate::support::{Broker, Cluster, now_ms};
 
 const HOUR_MS: i64 = 3_600_000;
 const CONFIG: &str = "[sharding]\nregions = [\"hel\", \"tku\"]\n[geo]\noffline_grace = \"off\"\n";
@@ -292,4 +292,41 @@ fn the_oldest_days_go_when_the_history_is_too_large_and_the_answers_say_so() {
     broker.wait_until_ready();
     let track = all(&broker, "devices/truck/track?limit=500");
     assert_eq!((track.len(), &track[0]["ts"]), (700, &json!(since_ms)));
+}
+
+/// Sends three fixes from one place, of which the movement filter holds two back. Returns the time
+/// of the last one.
+fn park(broker: &Broker) -> i64 {
+    let mut truck = Truck::since(broker, i64::try_from(now_ms()).unwrap() - 10_000);
+    let times = [0, 1000, 2000].map(|ms| truck.ts(0) + ms);
+    for ts in times {
+        truck.send("hel", &[json!({ "ts": ts, "lat": 60, "lon": 25 })]);
+    }
+    times[2]
+}
+
+fn has_position(broker: &Broker, ts: i64) -> bool {
+    broker.get(&format!("positions/truck?at={ts}"))["ts"] == ts
+}
+
+#[test]
+fn a_lone_node_that_is_stopped_keeps_the_positions_that_its_filter_has_held_back() {
+    let mut broker = Broker::start(CONFIG);
+    let last = park(&broker);
+    broker.terminate();
+    broker.wait_until_stopped();
+    broker.restart();
+    broker.wait_until_ready();
+    assert!(has_position(&broker, last));
+}
+
+#[test]
+fn a_transfer_of_the_leadership_keeps_the_positions_that_the_filter_has_held_back() {
+    let cluster = Cluster::start(3, CONFIG);
+    let leader = cluster.leader("hel", 0);
+    let last = park(&cluster.nodes[leader]);
+    let next = (leader + 1) % 3;
+    cluster.lead(&[("hel", next)]);
+    let node = &cluster.nodes[next];
+    node.until("the last position", || has_position(node, last));
 }

@@ -25,7 +25,7 @@ use meridian_core::geo::{DeviceRegions, InputPattern};
 use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
-use meridian_core::shards::{Shard, Shards};
+use meridian_core::shards::{Shard, Shards, store_suppressed_fixes};
 use meridian_core::vehicles::FleetDescriptions;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
@@ -215,6 +215,10 @@ impl Node {
         while self.broker.counters.connections() > 0 && runtime::now() < closed_by {
             runtime::sleep(Duration::from_millis(20)).await;
         }
+        // This node still leads the shards that have no other replica.
+        let led = self.shards.iter();
+        futures::future::join_all(led.map(|it| store_suppressed_fixes(&self.shards, &it.name)))
+            .await;
         // The connections have returned what the members of shared subscriptions did not
         // acknowledge. A member that is offline, or on another node, is to get it. These messages
         // get nearly all the time, because a store that is not closed in order loses nothing.
