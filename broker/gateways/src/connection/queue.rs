@@ -71,6 +71,11 @@ pub(super) struct QueueProgress {
     has_looked: bool,
 }
 
+/// A quarter of a queue. With a page of this size, half of it is left for new messages.
+pub(super) fn page_bytes_max(home: &ShardState) -> u64 {
+    home.settings().queue_bytes_max / 4
+}
+
 impl QueueProgress {
     /// Returns the queue entries that the client may have received on an earlier connection, up to
     /// the first reference. [`QueueProgress::pull`] sends the others again, when it has their
@@ -121,6 +126,20 @@ impl QueueProgress {
     /// Whether the session has got all entries of the queue.
     pub(super) fn is_drained(&self) -> bool {
         !self.more && !self.settlement.is_held
+    }
+
+    /// Whether the queue has room for a page of retained or past messages, which it would otherwise
+    /// drop. Such messages wait while it has [`page_bytes_max`].
+    pub(super) fn has_room_for_page(&self, scope: &SessionScope<'_>) -> bool {
+        // Acknowledged entries are removed before new ones are added.
+        if self.taken == 0 {
+            return true;
+        }
+        let state = scope.broker.shards.get(scope.link.home).home_state();
+        state.is_none_or(|state| {
+            let session = state.session(&scope.link.client_id);
+            session.is_none_or(|it| it.queue_bytes < page_bytes_max(&state))
+        })
     }
 
     fn is_resuming(&self) -> bool {

@@ -74,6 +74,7 @@ impl ClientReplays {
             && self.paused_until().is_none()
             && scope.session.waiting().0 < WAITING_MAX
             && queue.is_drained()
+            && queue.has_room_for_page(scope)
     }
 
     /// The time of the next attempt, while the replay waits for a shard.

@@ -26,7 +26,7 @@ use meridian_shard::{Offset, Reply, log};
 use prost::Message as _;
 
 use super::link::AcceptedClient;
-use super::queue::QueueProgress;
+use super::queue::{QueueProgress, page_bytes_max};
 use super::scope::SessionScope;
 
 /// Messages of one page.
@@ -198,18 +198,21 @@ impl Scans {
             return std::mem::take(&mut self.refused);
         }
         let room = room.min(PAGE_MESSAGES_MAX);
-        self.next_page(broker, room, true).await.queued
+        self.next_page(broker, (room, PAGE_BYTES_MAX), true)
+            .await
+            .queued
     }
 
     /// Returns the next page, with no more than `room` messages.
     async fn next_page(
         &mut self,
         broker: &Broker,
-        room: usize,
+        (room, bytes_max): (usize, usize),
         is_persistent: bool,
     ) -> RetainedPage {
         let mut page = RetainedPage {
             room,
+            bytes_max,
             is_persistent,
             now_ms: broker.dispatch.clocks.message_ms(),
             ..Default::default()
@@ -252,6 +255,8 @@ pub(super) struct RetainedPage {
     bytes: usize,
     /// Maximum number of messages.
     room: usize,
+    /// Size at which the page is closed.
+    bytes_max: usize,
     /// Whether the session has a replicated queue.
     is_persistent: bool,
     now_ms: i64,
@@ -283,7 +288,7 @@ impl RetainedPage {
     }
 
     fn is_full(&self) -> bool {
-        self.count() >= self.room || self.bytes >= PAGE_BYTES_MAX
+        self.count() >= self.room || self.bytes >= self.bytes_max
     }
 
     fn is_empty(&self) -> bool {
@@ -329,6 +334,9 @@ impl RetainedScans {
         if !link.handle.is_persistent() {
             return PAGE_MESSAGES_MAX;
         }
+        if !queue.has_room_for_page(scope) {
+            return 0;
+        }
         let Some(state) = scope.broker.shards.get(link.home).home_state() else {
             return 0;
         };
@@ -358,6 +366,10 @@ impl RetainedScans {
             return RetainedPage::default();
         };
         let (had_postponed, is_persistent) = (scans.are_postponed(), link.handle.is_persistent());
+        let home = broker.shards.get(link.home);
+        let bytes_max = home.home_state().map_or(u64::MAX, |it| page_bytes_max(&it));
+        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        let room = (room, bytes_max.clamp(1, PAGE_BYTES_MAX));
         let page = scans.next_page(broker, room, is_persistent).await;
         if scans.are_postponed() && !had_postponed {
             let (session, connection) = (Arc::clone(&link.handle), link.connection);

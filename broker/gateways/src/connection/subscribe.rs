@@ -316,7 +316,7 @@ impl ClientSubscriptions {
         results: &mut SubscribeResults,
     ) {
         if !wants_retained || scan.filter.share().is_some() {
-            return self.scans.keep_owed(&scan.filter);
+            return self.scans.keep_owed(&scan);
         }
         self.scans.forget(std::slice::from_ref(&scan.filter));
         if scan.filter.pattern().starts_with("$SYS") {

@@ -1,14 +1,17 @@
 //! Retained messages that a subscription is still owed stay in its session.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use meridian_mqtt::packet::{QoS, Version};
+use meridian_mqtt::packet::{Packet, QoS, RetainHandling, Version};
 
 use super::{
-    CONFIG, NOTES, clean, number, persistent, resume, start, subscribed, take, wait_for_client,
+    CONFIG, NOTES, ack_of, clean, hold, number, persistent, resume, start, subscribed, take,
+    wait_for_client,
 };
 use crate::security::access::connected;
 use crate::support::Cluster;
+use crate::support::client::{Login, Received};
 
 #[test]
 fn owed_retained_messages_come_after_a_reconnect_and_after_a_kill() {
@@ -73,4 +76,55 @@ fn the_retained_messages_of_a_region_that_was_out_of_reach_come_on_a_later_conne
     wait_for_client(light, "reader", "queued_messages", 0);
     region.restart();
     assert_eq!(take(&mut resume(light, Version::V5, "reader"), 1), [7]);
+}
+
+#[test]
+fn retained_messages_wait_for_bytes_in_the_queue() {
+    const COUNT: usize = 80;
+    let node = start("max_queued_bytes = \"1MB\"\n");
+    let mut publisher = connected(&node, Version::V5, clean("publisher"));
+    for number in 0..COUNT {
+        let topic = format!("gps/hel/d{number}/note");
+        publisher.retain(&topic, &"x".repeat(32 << 10), QoS::AtLeastOnce);
+    }
+    let mut client = subscribed(&node, Version::V5, persistent("reader"), &[NOTES]);
+    let mut held = vec![hold(&mut client)];
+    while let Received::Packet(packet) = client.receive(Duration::from_millis(500)) {
+        if let Packet::Publish(message) = *packet {
+            held.push(message);
+        }
+    }
+    for message in &held {
+        let ack = Packet::PubAck(ack_of(message));
+        client.send_packet(&ack).unwrap();
+    }
+    let rest = client.publications_until(COUNT - held.len());
+    let topics = BTreeSet::from_iter(held.iter().chain(&rest).map(super::topic));
+    assert_eq!(topics.len(), COUNT);
+}
+
+#[test]
+fn a_clean_session_that_renews_its_subscription_gets_the_rest_of_its_retained_messages() {
+    const COUNT: usize = 500;
+    let node = start("");
+    let mut publisher = connected(&node, Version::V5, clean("publisher"));
+    for number in 0..COUNT {
+        publisher.send_retained(&format!("kept/{number}"), "x", QoS::AtLeastOnce);
+    }
+    publisher.answers(COUNT);
+    let slow = Login {
+        receive_maximum: 3,
+        ..clean("reader")
+    };
+    let mut client = connected(&node, Version::V5, slow);
+    let packets = [(); 2].map(|()| {
+        let mut packet = client.subscription(&["kept/#"], QoS::AtLeastOnce);
+        if let Packet::Subscribe(subscribe) = &mut packet {
+            subscribe.filters[0].retain_handling = RetainHandling::SendIfNew;
+        }
+        packet
+    });
+    client.send_packets(&packets).unwrap();
+    let messages = client.messages_at_least(COUNT, Duration::from_millis(100));
+    assert_eq!(messages.len(), COUNT);
 }

@@ -73,11 +73,17 @@ impl RetainedScans {
     }
 
     /// A subscription is renewed without asking for retained messages, as many clients do at each
-    /// connect. It is still owed those of its scan, which the session must learn again.
-    pub(in crate::connection) fn keep_owed(&mut self, filter: &TopicFilter) {
-        match self.0.as_mut().and_then(|scans| scans.moved.as_mut()) {
-            Some(moved) => drop(moved.insert(filter.clone())),
-            None => self.forget(std::slice::from_ref(filter)),
+    /// connect. It is still owed those of its scan, which a persistent session must learn again.
+    pub(in crate::connection) fn keep_owed(&mut self, renewed: &Scan) {
+        let Some(scans) = &mut self.0 else { return };
+        if let Some(moved) = &mut scans.moved {
+            moved.insert(renewed.filter.clone());
+            return;
+        }
+        let all = scans.open.iter_mut().chain(&mut scans.postponed);
+        for scan in all.filter(|scan| scan.filter == renewed.filter) {
+            scan.qos = scan.qos.min(renewed.qos);
+            scan.subscription_ids.clone_from(&renewed.subscription_ids);
         }
     }
 
