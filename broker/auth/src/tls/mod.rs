@@ -317,6 +317,11 @@ fn server_config(
     let mut config = builder.with_single_cert(chain, key).map_err(pair)?;
     let names = files.listener.alpn_names().iter();
     config.alpn_protocols = names.map(|name| name.as_bytes().to_vec()).collect();
+    if trust.is_some() {
+        // A resumed session would go on with a certificate that has expired.
+        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     // Browsers have larger buffers than devices.
     if files.listener != ListenerKind::Api {
         config.max_fragment_size = Some(hello::max_fragment_size(hello::RECORD_BYTES_MAX));
@@ -329,7 +334,9 @@ fn revocations(
 ) -> Result<Vec<CertificateRevocationListDer<'static>>, ListenerTlsError> {
     let wrong = |error| failed(path, &pem_mistake(&error, "revocation list"));
     let read = CertificateRevocationListDer::pem_file_iter(path).map_err(wrong)?;
-    let lists: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
+    let mut lists: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
+    // The verifier reads only the first list of an issuer.
+    lists.sort_by_cached_key(|list| std::cmp::Reverse(trust::edition(list)));
     if lists.is_empty() {
         Err(failed(
             path,

@@ -115,6 +115,13 @@ impl Trust {
     }
 }
 
+/// Returns a value that is higher for a later list of the same issuer; `None` if `list` cannot be
+/// read.
+pub(super) fn edition(list: &[u8]) -> Option<impl Ord + use<>> {
+    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
+    Some((list.last_update().timestamp(), list.crl_number().cloned()))
+}
+
 /// Returns the hashes of the certificates on `list`; `None` if it cannot be read.
 fn listed_by(list: &[u8]) -> Option<Vec<u64>> {
     let (_, list) = CertificateRevocationList::from_der(list).ok()?;

@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant, SystemTime};
 
+use meridian_chaos_tests::shim::Slot;
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 use rcgen::SanType;
@@ -300,4 +301,38 @@ fn certificates_change_without_a_connection_being_lost_and_a_broken_pair_changes
         "existing connections stay"
     );
     assert_eq!(old.receive(Duration::from_millis(200)), Received::Nothing);
+}
+
+#[test]
+fn s27_a_list_that_is_appended_to_an_older_one_counts() {
+    let (authority, tls) = (Authority::new(), free_port());
+    let (ca, list) = (authority.path("ca.pem"), authority.path("revoked.pem"));
+    let lists = [&[1][..], &[1, 2]].map(|serials| {
+        authority.revoke(serials);
+        std::fs::read(&list).unwrap()
+    });
+    std::fs::write(&list, lists.concat()).unwrap();
+    let more = format!("client_ca = {ca:?}\nclient_crl = {list:?}");
+    let _broker = Broker::start(&authority.listener("tls", tls, &more));
+    let revoked = authority.client(Some(&authority.device("second", 2)));
+    assert!(refusal(tls, revoked).contains("CertificateRevoked"));
+}
+
+#[test]
+fn s27_an_expired_certificate_resumes_no_session() {
+    let (authority, tls) = (Authority::new(), free_port());
+    let more = format!("client_ca = {:?}", authority.path("ca.pem"));
+    let mut broker = Broker::start(&authority.listener("tls", tls, &more));
+    let faults = broker.restart_with_faults();
+    let pair = authority.sign(|params| {
+        params.not_after = (SystemTime::now() + Duration::from_secs(3600)).into();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "brief");
+    });
+    let resuming = authority.client(Some(&pair));
+    let (reason, _client) = login(tls, resuming.clone(), Login::new("brief"));
+    assert_eq!(reason, ReasonCode::Success);
+    faults.set(Slot::ClockMs, 2 * 3_600_000).unwrap();
+    assert!(refusal(tls, resuming).contains("CertificateExpired"));
 }
