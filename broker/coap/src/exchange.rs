@@ -45,7 +45,9 @@ pub enum ExchangeEvent {
     Request(RequestId, CoapRequest),
     /// The client has the last notification.
     Notified,
-    /// The client wants no notifications for that token any more, or does not answer them.
+    /// The client wants no notifications for the token of the last one any more.
+    Refused,
+    /// The client does not answer.
     NotObserved,
 }
 
@@ -135,7 +137,10 @@ impl Exchange {
             }
             (MessageType::Reset, _) => {
                 let is_refused = self.outbox.remove(id)? == OutboxKind::Notification;
-                is_refused.then(|| self.not_observed())
+                is_refused.then(|| {
+                    self.long = None;
+                    ExchangeEvent::Refused
+                })
             }
             (_, MessageClass::Request(method)) => self.requested(&packet, method, datagram, now),
             // An empty message asks whether the broker is there (RFC 7252 §4.3).

@@ -261,10 +261,7 @@ fn a_client_that_does_not_answer_notifications_or_refuses_them_observes_no_more(
     exchange.notify(notification(b"x"), now);
     let id = sent(&mut exchange).header.message_id;
     let reset = encode(&empty(MessageType::Reset, id));
-    assert_eq!(
-        exchange.receive(&reset, now),
-        Some(ExchangeEvent::NotObserved)
-    );
+    assert_eq!(exchange.receive(&reset, now), Some(ExchangeEvent::Refused));
     // A reset is how a client answers the question whether it is there.
     exchange.probe(now);
     let id = sent(&mut exchange).header.message_id;

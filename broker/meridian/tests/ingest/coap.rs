@@ -12,7 +12,7 @@ use serde_json::json;
 use self::device::{Device, get, post};
 use super::{Ingest, alerts, fix};
 use crate::security::access::Files;
-use crate::support::client::{Client, Login};
+use crate::support::client::{Client, Login, publication};
 use crate::support::free_port;
 
 const POSITION: &str = "gps/hel/truck/position";
@@ -157,4 +157,65 @@ fn a_device_with_a_key_has_a_user_until_the_key_is_withdrawn() {
     assert!(truck.is_closed(Duration::from_secs(30)));
     let mut bus = Device::with_key(port, "bus", key).unwrap();
     assert_eq!(status(&bus.request(send("gps/hel/bus/position"))), "2.04");
+    let reload = ingest.broker.api("reload");
+    let withdraw = move || {
+        std::fs::write(&keys, format!("tram:{hex}\n")).unwrap();
+        ureq::post(&reload).send_empty().unwrap();
+    };
+    assert!(Device::with_key_after(port, "bus", key, withdraw).is_none());
+}
+
+#[test]
+fn a_reset_ends_one_observation_and_keeps_its_message() {
+    let (ingest, port) = start();
+    let mut truck = Device::plain(port);
+    truck.observe("cmd/hel/truck/ring");
+    let again = |truck: &mut Device, topic: &str| {
+        let mut request = get(topic);
+        request.add_option(CoapOption::Observe, Vec::new());
+        assert_eq!(status(&truck.request(request)), "2.05");
+    };
+    again(&mut truck, "cmd/hel/truck/lock");
+    let mut operator = Client::tcp(ingest.broker.mqtt, Version::V5);
+    operator.login(Login::new("operator"));
+    truck.refuses_next = true;
+    for name in ["ring", "lock"] {
+        operator.publish(&format!("cmd/hel/truck/{name}"), name, QoS::AtLeastOnce);
+        assert_eq!(truck.notification().payload, name.as_bytes());
+    }
+    again(&mut truck, "cmd/hel/truck/ring");
+    assert_eq!(truck.notification().payload, b"ring");
+}
+
+#[test]
+fn messages_that_expire_for_an_unobserved_topic_are_not_sent_and_block_no_others() {
+    let (ingest, port) = start();
+    Device::plain(port).observe("cmd/hel/truck/lock");
+    let mut truck = Device::plain(port);
+    truck.observe("cmd/hel/truck/ring");
+    let mut operator = Client::tcp(ingest.broker.mqtt, Version::V5);
+    operator.login(Login::new("operator"));
+    // More than the window of the session holds.
+    for id in 1..=20 {
+        let mut packet = publication("cmd/hel/truck/lock", "old", QoS::AtLeastOnce, id);
+        if let meridian_mqtt::packet::Packet::Publish(message) = &mut packet {
+            message
+                .properties
+                .0
+                .get_or_insert_default()
+                .message_expiry_s = Some(1);
+        }
+        operator.send_packet(&packet).unwrap();
+    }
+    operator.answers(20);
+    operator.publish("cmd/hel/truck/ring", "ring", QoS::AtLeastOnce);
+    assert_eq!(truck.notification().payload, b"ring");
+    ingest.broker.until("all of them to expire", || {
+        ingest.broker.get("clients/truck")["queued_messages"] == 0
+    });
+    let mut request = get("cmd/hel/truck/lock");
+    request.add_option(CoapOption::Observe, Vec::new());
+    assert_eq!(status(&truck.request(request)), "2.05");
+    operator.publish("cmd/hel/truck/lock", "new", QoS::AtLeastOnce);
+    assert_eq!(truck.notification().payload, b"new");
 }

@@ -251,14 +251,18 @@ impl CoapSession {
     fn act(&mut self, event: ExchangeEvent) {
         match event {
             ExchangeEvent::Request(id, request) => self.begin(id, request),
-            ExchangeEvent::Notified => {
-                if let Some(observer) = &self.observer {
-                    // A session that has ended says so with a notice. `ask` leaves the room.
-                    let _told = observer.commands.try_send(ObserverCommand::Notified);
-                }
-            }
+            ExchangeEvent::Notified => self.report_answer(ObserverCommand::Notified),
+            ExchangeEvent::Refused => self.report_answer(ObserverCommand::Refused),
             // The session keeps the messages that the client has not acknowledged.
             ExchangeEvent::NotObserved => self.observer = None,
+        }
+    }
+
+    /// Tells the observer how the client has answered the last notification.
+    fn report_answer(&self, answer: ObserverCommand) {
+        if let Some(observer) = &self.observer {
+            // A session that has ended says so with a notice. `ask` leaves the room.
+            let _told = observer.commands.try_send(answer);
         }
     }
 
@@ -338,7 +342,7 @@ impl CoapSession {
         command: impl FnOnce(oneshot::Sender<Response>) -> ObserverCommand,
     ) {
         let (reply, answer) = oneshot::channel();
-        // The last place is for `ObserverCommand::Notified`. Without room, or if the session has
+        // The last place is for `report_answer`. Without room, or if the session has
         // just ended, the reply is dropped, which is an answer, too.
         if let Some(observer) = &self.observer
             && observer.commands.capacity() > 1

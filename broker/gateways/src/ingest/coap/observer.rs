@@ -18,6 +18,7 @@ use bytes::Bytes;
 use meridian_base::runtime;
 use meridian_coap::{Notification, Response, Status};
 use meridian_core::broker::Broker;
+use meridian_core::condition_check::{CHECK_LIFETIME_MS, ConditionCheck};
 use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
     Ack, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, RetainHandling, Subscription,
@@ -71,6 +72,8 @@ pub(super) enum ObserverCommand {
     Forget(TopicName, oneshot::Sender<Response>),
     /// It has the last notification.
     Notified,
+    /// It has ended the observation of the last notification (RFC 7641 §3.6).
+    Refused,
 }
 
 /// Something that the client is told.
@@ -145,12 +148,24 @@ struct Asked {
     reply: oneshot::Sender<Response>,
 }
 
-/// A message that the client is told.
-#[derive(Debug, Clone, Copy)]
+/// A message for the client.
 struct ObservedMessage {
-    qos: QoS,
-    /// `None` for QoS 0.
-    packet_id: Option<PacketId>,
+    publish: Publish,
+    /// From this time on, it must not be sent: it has expired, or the check of its conditions has.
+    until: Option<Instant>,
+}
+
+impl ObservedMessage {
+    fn new(publish: Publish) -> Self {
+        let properties = &publish.properties;
+        let expiry_s = properties.0.as_ref().and_then(|all| all.message_expiry_s);
+        let expiry = expiry_s.map(|seconds| Duration::from_secs(seconds.into()));
+        let check = ConditionCheck::of(properties)
+            .map(|_| Duration::from_millis(CHECK_LIFETIME_MS.unsigned_abs()));
+        let left = expiry.into_iter().chain(check).min();
+        let until = left.map(|left| runtime::now() + left);
+        ObservedMessage { publish, until }
+    }
 }
 
 /// The client's end of the connection inside the process.
@@ -163,9 +178,9 @@ struct ObserverSession {
     asked: Vec<Asked>,
     /// Messages that were not sent yet. Those on topics that the client does not observe now wait
     /// until it does: they were queued while it was away.
-    waiting: VecDeque<Publish>,
-    /// The message that the client has not acknowledged yet.
-    sent: Option<ObservedMessage>,
+    waiting: VecDeque<ObservedMessage>,
+    /// The message that the client has not acknowledged yet, with the token of its observation.
+    sent: Option<(ObservedMessage, Vec<u8>)>,
     /// How long the client need not register again, seconds.
     max_age_s: u32,
 }
@@ -191,7 +206,7 @@ impl ObserverSession {
                 ObserverCommand::Observe(_, reply) | ObserverCommand::Forget(_, reply) => {
                     replies.push(reply)
                 }
-                ObserverCommand::Notified => {}
+                ObserverCommand::Notified | ObserverCommand::Refused => {}
             }
         }
         for reply in replies {
@@ -231,6 +246,7 @@ impl ObserverSession {
     ) -> Result<(), Closed> {
         let mut ping_at = self.next_ping();
         loop {
+            self.discard_expired().await?;
             while let Some(notice) = self.next_notice() {
                 let is_dropped = matches!(notice, Notice::Ended(..));
                 let _told = notices.send(notice).await;
@@ -239,11 +255,20 @@ impl ObserverSession {
                     self.command(ObserverCommand::Notified).await?;
                 }
             }
+            // Expired messages would fill the window, and keep those of other topics away.
+            let expires = self.waiting.iter().filter_map(|it| it.until).min();
             tokio::select! {
+                () = runtime::sleep_until(expires.unwrap_or(ping_at)), if expires.is_some() => {}
                 command = commands.recv() => match command {
                     // The client is gone. The session keeps what it has not acknowledged.
                     None => return Ok(()),
-                    Some(command) => self.command(command).await?,
+                    Some(command) => {
+                        let is_refusal = matches!(command, ObserverCommand::Refused);
+                        self.command(command).await?;
+                        if is_refusal && self.observed.is_empty() && self.asked.is_empty() && commands.is_empty() {
+                            return Ok(());
+                        }
+                    }
                 },
                 packet = self.receive() => {
                     let packet = packet?;
@@ -288,21 +313,48 @@ impl ObserverSession {
                 });
                 self.send(&Packet::Unsubscribe(packet)).await
             }
-            ObserverCommand::Notified => {
-                let sent = self.sent.take();
-                let Some((qos, id)) = sent.and_then(|sent| Some((sent.qos, sent.packet_id?)))
-                else {
-                    return Ok(());
-                };
-                let ack = Ack::new(id, ReasonCode::Success);
-                self.send(&match qos {
-                    // Queued for a subscription of the client over MQTT.
-                    QoS::ExactlyOnce => Packet::PubRec(ack),
-                    QoS::AtLeastOnce | QoS::AtMostOnce => Packet::PubAck(ack),
-                })
-                .await
+            ObserverCommand::Notified => match self.sent.take() {
+                Some((sent, _)) => self.acknowledge(&sent.publish, ReasonCode::Success).await,
+                None => Ok(()),
+            },
+            // The client may have restarted, and observe the topic again.
+            ObserverCommand::Refused => {
+                if let Some((sent, token)) = self.sent.take() {
+                    self.observed.retain(|known| known.token != token);
+                    self.waiting.push_front(sent);
+                }
+                Ok(())
             }
         }
+    }
+
+    async fn acknowledge(&mut self, publish: &Publish, reason: ReasonCode) -> Result<(), Closed> {
+        let Some(id) = publish.packet_id else {
+            return Ok(());
+        };
+        let ack = Ack::new(id, reason);
+        self.send(&match publish.qos {
+            // Queued for a subscription of the client over MQTT.
+            QoS::ExactlyOnce => Packet::PubRec(ack),
+            QoS::AtLeastOnce | QoS::AtMostOnce => Packet::PubAck(ack),
+        })
+        .await
+    }
+
+    /// Removes the messages that are over from the session.
+    async fn discard_expired(&mut self) -> Result<(), Closed> {
+        let now = runtime::now();
+        let is_expired = |it: &ObservedMessage| it.until.is_some_and(|until| until <= now);
+        while let Some(at) = self.waiting.iter().position(is_expired)
+            && let Some(expired) = self.waiting.remove(at)
+        {
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "expired")
+                .increment(1);
+            // With an error, a command does not count as delivered.
+            self.acknowledge(&expired.publish, ReasonCode::UnspecifiedError)
+                .await?;
+        }
+        Ok(())
     }
 
     async fn packet(&mut self, packet: Packet) -> Result<(), Closed> {
@@ -331,7 +383,7 @@ impl ObserverSession {
                 .increment(1);
             return;
         }
-        self.waiting.push_back(publish);
+        self.waiting.push_back(ObservedMessage::new(publish));
     }
 
     fn answered(&mut self, id: PacketId, reason: Option<ReasonCode>) {
@@ -370,13 +422,12 @@ impl ObserverSession {
         };
         let mut waiting = self.waiting.iter().enumerate();
         let (at, observation) =
-            waiting.find_map(|(at, publish)| Some((at, observed(publish)?.clone())))?;
-        let publish = self.waiting.remove(at)?;
-        self.sent = Some(ObservedMessage {
-            qos: publish.qos,
-            packet_id: publish.packet_id,
-        });
-        let Some((payload, content_format)) = payload_for(&publish, observation.accept) else {
+            waiting.find_map(|(at, it)| Some((at, observed(&it.publish)?.clone())))?;
+        let message = self.waiting.remove(at)?;
+        let converted = payload_for(&message.publish, observation.accept);
+        let converted = converted.map(|(payload, format)| (payload.to_vec(), format));
+        self.sent = Some((message, observation.token.clone()));
+        let Some((payload, content_format)) = converted else {
             metrics::counter!("meridian_messages_dropped_total", "reason" => "not_acceptable")
                 .increment(1);
             self.observed
@@ -389,7 +440,7 @@ impl ObserverSession {
             number: self.next_number(),
             content_format,
             max_age_s: self.max_age_s,
-            payload: payload.to_vec(),
+            payload,
         }))
     }
 

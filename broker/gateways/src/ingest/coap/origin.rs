@@ -10,7 +10,7 @@ use meridian_auth::tls::{CertificateCheck, ListenerTls};
 use meridian_mqtt::text::Text;
 use rustls::pki_types::CertificateDer;
 
-use super::dtls::{Association, AssociationEnd, Dtls, PreSharedKeys};
+use super::dtls::{Association, AssociationEnd, Dtls};
 
 /// See the module.
 pub(super) struct AddressValidator {
@@ -23,8 +23,8 @@ pub(super) struct AddressValidator {
 
 enum AddressProof {
     None,
-    /// The name of a key, and the keys that had it.
-    Key(Text, Arc<PreSharedKeys>),
+    /// The name of a key, and the key.
+    Key(Text, Box<[u8]>),
     /// Certificates, the client's own first, and the generation of the trust that accepted them.
     Certificate(Vec<CertificateDer<'static>>, Arc<ListenerTls>, u64),
 }
@@ -52,7 +52,10 @@ impl AddressValidator {
         let proof = if let Some(name) = association.key_name() {
             let name = Text::new(Bytes::copy_from_slice(name));
             let name = name.map_err(|_| refused("the name of the key is not UTF-8"))?;
-            AddressProof::Key(name, dtls.keys())
+            let key = association
+                .key()
+                .ok_or_else(|| refused("the key is unknown"))?;
+            AddressProof::Key(name, key.into())
         } else if let (Some(tls), false) = (dtls.tls(), chain.is_empty()) {
             let generation = tls.admit(&chain);
             let generation = generation.ok_or_else(|| refused("the certificate is not trusted"))?;
@@ -76,11 +79,10 @@ impl AddressValidator {
     /// Whether the client still has the key with which it came. Certificates are checked where
     /// those of other clients are.
     pub(super) fn holds(&self) -> bool {
-        let (Some(dtls), AddressProof::Key(name, keys)) = (&self.dtls, &self.proof) else {
+        let (Some(dtls), AddressProof::Key(name, key)) = (&self.dtls, &self.proof) else {
             return true;
         };
-        let current = dtls.keys();
-        Arc::ptr_eq(&current, keys) || current.get(name.as_bytes()) == keys.get(name.as_bytes())
+        dtls.has_key(name.as_bytes(), key)
     }
 
     /// The client as the other end of a connection.

@@ -51,6 +51,8 @@ pub(in crate::ingest) struct Device {
     /// Numbers of the notifications that it has acknowledged.
     known: HashSet<u16>,
     is_closed: bool,
+    /// Whether it answers the next confirmable message with a Reset.
+    pub(super) refuses_next: bool,
 }
 
 /// A request to publish.
@@ -97,6 +99,16 @@ impl Device {
 
     /// Over DTLS; `None` if the broker refuses the key.
     pub(super) fn with_key(port: u16, name: &str, key: &[u8]) -> Option<Self> {
+        Device::with_key_after(port, name, key, || ())
+    }
+
+    /// The same. Calls `meanwhile` in the middle of the handshake.
+    pub(super) fn with_key_after(
+        port: u16,
+        name: &str,
+        key: &[u8],
+        meanwhile: impl Fn() + Send + Sync + 'static,
+    ) -> Option<Self> {
         let mut context = SslContext::builder(SslMethod::dtls_client()).unwrap();
         // The suite that all devices have is below the level of the others.
         context.set_security_level(0);
@@ -104,6 +116,7 @@ impl Device {
         context.set_options(SslOptions::NO_QUERY_MTU);
         let (name, key) = (format!("{name}\0"), key.to_vec());
         context.set_psk_client_callback(move |_, _, to_name, to_key| {
+            meanwhile();
             to_name[..name.len()].copy_from_slice(name.as_bytes());
             to_key[..key.len()].copy_from_slice(&key);
             Ok(key.len())
@@ -130,6 +143,7 @@ impl Device {
             early: VecDeque::new(),
             known: HashSet::new(),
             is_closed: false,
+            refuses_next: false,
         }
     }
 
@@ -159,7 +173,11 @@ impl Device {
         let id = packet.header.message_id;
         if packet.header.get_type() == MessageType::Confirmable {
             let mut ack = Packet::new();
-            ack.header.set_type(MessageType::Acknowledgement);
+            ack.header
+                .set_type(match std::mem::take(&mut self.refuses_next) {
+                    true => MessageType::Reset,
+                    false => MessageType::Acknowledgement,
+                });
             ack.header.code = MessageClass::Empty;
             ack.header.message_id = id;
             self.write(&ack);

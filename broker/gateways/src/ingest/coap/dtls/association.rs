@@ -10,6 +10,8 @@ use std::io::{self, Read, Write};
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, Ssl, SslContext, SslStream};
 
+use super::context::USED_KEY;
+
 /// Largest datagram of a handshake, bytes: it fits the links of all devices (RFC 8200 §5 has 1280,
 /// with the headers).
 const MTU_BYTES: u32 = 1200;
@@ -151,6 +153,11 @@ impl Association {
     /// The name of the client's key, if it has proved one.
     pub(crate) fn key_name(&self) -> Option<&[u8]> {
         self.0.ssl().psk_identity()
+    }
+
+    /// That key.
+    pub(crate) fn key(&self) -> Option<&[u8]> {
+        self.0.ssl().ex_data(*USED_KEY).map(|key| &**key)
     }
 
     /// The certificates that the client has shown, its own first, DER.

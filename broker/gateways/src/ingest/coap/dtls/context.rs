@@ -1,13 +1,16 @@
 //! The settings of DTLS: versions, suites, the certificate, the keys of devices.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use openssl::error::ErrorStack;
+use openssl::ex_data::Index;
 use openssl::ssl::{
-    SslContext, SslFiletype, SslMethod, SslOptions, SslSessionCacheMode, SslVerifyMode, SslVersion,
+    Ssl, SslContext, SslFiletype, SslMethod, SslOptions, SslSessionCacheMode, SslVerifyMode,
+    SslVersion,
 };
 use openssl::x509::X509Name;
+use parking_lot::RwLock;
 
 use super::keys::PreSharedKeys;
 
@@ -20,6 +23,10 @@ ECDHE-PSK-CHACHA20-POLY1305:PSK-AES128-GCM-SHA256:PSK-AES256-GCM-SHA384:PSK-AES1
 PSK-AES128-CCM8";
 const SIGNATURES: &str = "ECDSA+SHA256:ECDSA+SHA384:RSA-PSS+SHA256:RSA+SHA256:RSA+SHA384";
 
+/// The key that the handshake of an association has used. The file may change meanwhile.
+pub(super) static USED_KEY: LazyLock<Index<Ssl, Box<[u8]>>> =
+    LazyLock::new(|| Ssl::new_ex_index().expect("OpenSSL has memory for an index"));
+
 /// The certificate of the listener, PEM.
 pub(crate) struct CertificateFiles<'a> {
     pub(crate) cert: &'a Path,
@@ -31,7 +38,7 @@ pub(crate) struct CertificateFiles<'a> {
 /// Builds the settings. Without `files`, clients need a key; without `keys`, none has one.
 pub(crate) fn context(
     files: Option<&CertificateFiles<'_>>,
-    keys: Arc<PreSharedKeys>,
+    keys: Option<Arc<RwLock<PreSharedKeys>>>,
 ) -> Result<SslContext, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::dtls_server())?;
     builder.set_min_proto_version(Some(SslVersion::DTLS1_2))?;
@@ -56,13 +63,15 @@ pub(crate) fn context(
         Ok(1)
     });
     builder.set_cookie_verify_cb(|_, _| true);
-    if !keys.is_empty() {
-        builder.set_psk_server_callback(move |_, name, buffer| {
+    if let Some(keys) = keys {
+        builder.set_psk_server_callback(move |ssl, name, buffer| {
+            let keys = keys.read();
             let key = name.and_then(|name| keys.get(name));
             let room = key.and_then(|key| Some((key, buffer.get_mut(..key.len())?)));
             // A key of no bytes refuses the client.
             Ok(room.map_or(0, |(key, room)| {
                 room.copy_from_slice(key);
+                ssl.set_ex_data(*USED_KEY, key.into());
                 key.len()
             }))
         });

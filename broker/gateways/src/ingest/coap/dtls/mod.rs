@@ -15,7 +15,7 @@ pub(crate) use association::{Association, AssociationEnd};
 use context::{CertificateFiles, context};
 use hello::Cookies;
 pub(crate) use hello::Greeting;
-pub(super) use keys::PreSharedKeys;
+use keys::PreSharedKeys;
 use meridian_auth::tls::{ListenerTls, ListenerTlsError, ListenerTlsFiles};
 use meridian_base::reload::{self, FileStates};
 use openssl::ssl::SslContext;
@@ -43,35 +43,37 @@ pub struct Dtls {
     /// The check of client certificates, if the listener has a certificate.
     tls: Option<Arc<ListenerTls>>,
     file_states: FileStates,
-    current: RwLock<LoadedDtls>,
+    context: RwLock<SslContext>,
+    /// Shared with the contexts of all times. Associations keep their context, and would otherwise
+    /// keep a copy of all keys for each reload.
+    keys: Arc<RwLock<PreSharedKeys>>,
     pub(crate) cookies: Cookies,
 }
 
-#[derive(Clone)]
-struct LoadedDtls {
-    context: SslContext,
-    keys: Arc<PreSharedKeys>,
-}
-
-impl LoadedDtls {
-    fn read(files: &DtlsFiles) -> Result<Self, ListenerTlsError> {
-        let keys = files.keys.as_deref().map(read_keys).transpose()?;
-        let keys = Arc::new(keys.unwrap_or_default());
-        let certificate = files.certificate.as_ref().map(|files| CertificateFiles {
-            cert: &files.cert,
-            key: &files.key,
-            client_ca: files.client_ca.as_deref(),
-        });
-        let context = context(certificate.as_ref(), Arc::clone(&keys)).map_err(|error| {
-            let certificate = files.certificate.as_ref().map(|files| &files.cert);
-            let path = certificate.or(files.keys.as_ref());
-            ListenerTlsError::File {
-                path: path.cloned().unwrap_or_default(),
-                message: error.to_string(),
-            }
-        })?;
-        Ok(LoadedDtls { context, keys })
-    }
+/// Reads `files`, and replaces `keys`, unless there is an error.
+fn read_into(
+    files: &DtlsFiles,
+    keys: &Arc<RwLock<PreSharedKeys>>,
+) -> Result<SslContext, ListenerTlsError> {
+    let new_keys = files.keys.as_deref().map(read_keys).transpose()?;
+    let new_keys = new_keys.unwrap_or_default();
+    let certificate = files.certificate.as_ref().map(|files| CertificateFiles {
+        cert: &files.cert,
+        key: &files.key,
+        client_ca: files.client_ca.as_deref(),
+    });
+    let offered = (!new_keys.is_empty()).then(|| Arc::clone(keys));
+    let context = context(certificate.as_ref(), offered).map_err(|error| {
+        let certificate = files.certificate.as_ref().map(|files| &files.cert);
+        let path = certificate.or(files.keys.as_ref());
+        ListenerTlsError::File {
+            path: path.cloned().unwrap_or_default(),
+            message: error.to_string(),
+        }
+    })?;
+    // The old keys are freed without the lock.
+    let _old_keys = std::mem::replace(&mut *keys.write(), new_keys);
+    Ok(context)
 }
 
 fn read_keys(path: &Path) -> Result<PreSharedKeys, ListenerTlsError> {
@@ -88,8 +90,10 @@ impl Dtls {
     /// [`ListenerTlsError`] names the file.
     pub fn load(files: DtlsFiles, tls: Option<Arc<ListenerTls>>) -> Result<Self, ListenerTlsError> {
         let file_states = reload::file_states(&files.all());
+        let keys = Arc::default();
         Ok(Dtls {
-            current: RwLock::new(LoadedDtls::read(&files)?),
+            context: RwLock::new(read_into(&files, &keys)?),
+            keys,
             files,
             tls,
             file_states,
@@ -110,8 +114,8 @@ impl Dtls {
     /// # Errors
     /// [`ListenerTlsError`]; then everything stays as it was.
     pub fn reload(&self) -> Result<(), ListenerTlsError> {
-        let new = LoadedDtls::read(&self.files)?;
-        *self.current.write() = new;
+        let new = read_into(&self.files, &self.keys)?;
+        *self.context.write() = new;
         Ok(())
     }
 
@@ -129,7 +133,7 @@ impl Dtls {
 
     /// Begins an association with a client that has returned its cookie.
     pub(crate) fn accept(&self, first: Vec<u8>) -> Result<Association, AssociationEnd> {
-        let context = self.current.read().context.clone();
+        let context = self.context.read().clone();
         Association::accept(&context, first).map_err(AssociationEnd::from)
     }
 
@@ -137,7 +141,8 @@ impl Dtls {
         self.tls.as_ref()
     }
 
-    pub(super) fn keys(&self) -> Arc<PreSharedKeys> {
-        Arc::clone(&self.current.read().keys)
+    /// Whether `key` is the present key of the device `name`.
+    pub(super) fn has_key(&self, name: &[u8], key: &[u8]) -> bool {
+        self.keys.read().get(name) == Some(key)
     }
 }
