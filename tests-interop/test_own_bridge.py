@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from conftest import Broker, free_port, make_certificates
-from fleet_api import done, get, running, until, yard
+from fleet_api import done, drive, get, running, until, yard
 from test_bridge import Client, Mosquitto
 
 
@@ -225,3 +225,16 @@ def test_config_check_refuses_loops_and_wrong_topics(tmp_path, keys, mistake):
     printed = checked.stdout + checked.stderr
     assert (checked.returncode == 0) == (mistake is None), printed
     assert mistake is None or mistake in printed
+
+
+def test_a_device_behind_the_bridge_answers_its_command(old: OldBroker, tmp_path: Path) -> None:
+    van = Client("van", old.port, "cmd/#")
+    section = old.section("old", 'topics_in = ["gps/#"]\ntopics_out = ["cmd/#"]')
+    with running(tmp_path, 1, section) as (node,):
+        until(lambda: is_connected(node))
+        drive(node, "van", 60)
+        done(node, "POST", "devices/van/commands", {"name": "lock", "payload": "rear"})
+        van.waits_for(("cmd/hel/van/lock", "rear", False))
+        van.publish("gps/hel/van/answer/lock", "locked")
+        until(lambda: get(node, "devices/van/commands")["data"][0].get("answer") == "locked")
+    van.close()

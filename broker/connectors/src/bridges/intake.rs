@@ -121,6 +121,11 @@ impl<'a> BridgeIntake<'a> {
             let is_repetition = may_repeat
                 && (tracking.is_repetition(&message, resend, accounts).await
                     || is_stored && tracking.is_outdated(&message).await);
+            // A stored answer comes again at each connect, and may be that of an earlier command.
+            if !(is_repetition || message.retain && is_stored) {
+                let receipts = &broker.command_receipts;
+                receipts.note_publication(&message.topic, &message.payload, message.received_ms);
+            }
             publish_until_stored(broker, message, is_repetition).await;
             drop(turn);
             done
