@@ -84,6 +84,12 @@ pub(super) async fn run(
         .iter()
         .map(|published| published.connections.len() as u64 - 1);
     report.none("connections lost on the node of the publishers", lost.sum());
+    let connections = published[..undisturbed]
+        .iter()
+        .flat_map(|it| &it.connections);
+    for (_, cause) in connections.filter_map(|it| it.closed.as_ref()) {
+        report.figure("end of a publisher's connection", cause.as_str());
+    }
     super::require_acknowledged(report, options, &published);
     report.at_least("faults", faults.len() as u64, u64::from(options.rounds));
     Ok(())
