@@ -43,9 +43,9 @@ async fn the_newest_disk_leads_if_it_starts_with_the_others() {
     cluster.shutdown().await;
 }
 
-/// The other nodes go on without the newest disk for `more` commands, and purge their log up to
+/// The other nodes go on without the newest disk for `more` commands, and until they have purged
 /// entry `purged`. Then its node starts, keeps its data, and can go on alone.
-async fn the_newest_disk_comes_too_late(options: GroupOptions, more: usize, purged: u64) {
+async fn the_newest_disk_comes_too_late(options: GroupOptions, mut more: usize, purged: u64) {
     let mut cluster = Cluster::start_with(3, options).await;
     let acknowledged = all_stopped_and_two_set_back(&mut cluster).await;
     for id in [1, 2] {
@@ -58,7 +58,10 @@ async fn the_newest_disk_comes_too_late(options: GroupOptions, more: usize, purg
     let started = Instant::now();
     while cluster.nodes[&leader].group.status().purged_index < purged {
         assert!(started.elapsed() < WAIT_TIMEOUT, "not purged");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        // For an absent member, a purge waits for a further flush. During a slow flush, all the
+        // commands above may have passed.
+        cluster.propose(&format!("without it/{more}")).await;
+        more += 1;
     }
     cluster.open(3, GroupInit::Join).await;
     let status = |cluster: &Cluster| cluster.nodes[&3].group.status();
