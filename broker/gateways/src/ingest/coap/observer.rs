@@ -18,6 +18,7 @@ use bytes::Bytes;
 use meridian_base::runtime;
 use meridian_coap::{Notification, Response, Status};
 use meridian_core::broker::Broker;
+use meridian_core::command_receipts::{CommandDelivery, CommandReceipt, command_key};
 use meridian_core::condition_check::{CHECK_LIFETIME_MS, ConditionCheck};
 use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
@@ -108,10 +109,12 @@ impl Observer {
         // The broker asks for a client only after one and a half times as long. So a client that
         // registers again is never woken in between.
         let max_age_s = broker.session_limits.server_keep_alive_max_s.into();
-        runtime::spawn(connection::serve(stream, peer, broker));
+        runtime::spawn(connection::serve(stream, peer, Arc::clone(&broker)));
         let (commands, receiver) = mpsc::channel(CHANNEL_MAX);
         let (sender, notices) = mpsc::channel(CHANNEL_MAX);
         let session = ObserverSession {
+            broker,
+            client_id: subscriber.client_id.clone(),
             stream: client_end,
             mqtt: ClientSession::new(Version::V5),
             // Numbers go on rising after a restart of the broker (RFC 7641 §4.4).
@@ -170,6 +173,8 @@ impl ObservedMessage {
 
 /// The client's end of the connection inside the process.
 struct ObserverSession {
+    broker: Arc<Broker>,
+    client_id: Text,
     stream: DuplexStream,
     mqtt: ClientSession,
     /// Number of the last notification.
@@ -319,7 +324,8 @@ impl ObserverSession {
             },
             // The client may have restarted, and observe the topic again.
             ObserverCommand::Refused => {
-                if let Some((sent, token)) = self.sent.take() {
+                if let Some((mut sent, token)) = self.sent.take() {
+                    sent.publish.dup = true;
                     self.observed.retain(|known| known.token != token);
                     self.waiting.push_front(sent);
                 }
@@ -350,11 +356,37 @@ impl ObserverSession {
         {
             metrics::counter!("meridian_messages_dropped_total", "reason" => "expired")
                 .increment(1);
+            self.report_withheld(&expired.publish);
             // With an error, a command does not count as delivered.
             self.acknowledge(&expired.publish, ReasonCode::UnspecifiedError)
                 .await?;
         }
         Ok(())
+    }
+
+    /// Lets the job of a command check its conditions again, if the client has never got it.
+    fn report_withheld(&self, publish: &Publish) {
+        let properties = &publish.properties;
+        if !publish.dup
+            && let Some((check, key)) = ConditionCheck::of(properties).zip(command_key(properties))
+        {
+            let delivery = CommandDelivery {
+                key: String::from_utf8_lossy(key).into_owned(),
+                client_id: self.client_id.as_str().to_owned(),
+                user: None,
+                filters: publish
+                    .topic
+                    .iter()
+                    .filter_map(|it| filter(it).ok())
+                    .collect(),
+            };
+            let checked_ms = check.checked_ms;
+            let receipt = CommandReceipt::Withheld {
+                delivery,
+                checked_ms,
+            };
+            self.broker.command_receipts.report(receipt);
+        }
     }
 
     async fn packet(&mut self, packet: Packet) -> Result<(), Closed> {
