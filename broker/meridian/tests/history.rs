@@ -323,10 +323,9 @@ fn a_lone_node_that_is_stopped_keeps_the_positions_that_its_filter_has_held_back
 #[test]
 fn a_transfer_of_the_leadership_keeps_the_positions_that_the_filter_has_held_back() {
     let cluster = Cluster::start(3, CONFIG);
-    let leader = cluster.leader("hel", 0);
-    let last = park(&cluster.nodes[leader]);
-    let next = (leader + 1) % 3;
-    cluster.lead(&[("hel", next)]);
-    let node = &cluster.nodes[next];
+    cluster.lead(&[("hel", 0)]);
+    let last = park(&cluster.nodes[0]);
+    cluster.lead(&[("hel", 1)]);
+    let node = &cluster.nodes[1];
     node.until("the last position", || has_position(node, last));
 }

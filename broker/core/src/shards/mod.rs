@@ -181,6 +181,8 @@ pub struct Shard {
     pub leader: Leader,
     /// The decisions that this node may take as its leader.
     pub leading: Arc<Leading>,
+    /// Held while a leader that leaves stores its suppressed fixes.
+    last_notes: tokio::sync::Mutex<()>,
     pub(crate) reader: StateReader,
     pub(crate) proposals: CommandQueue<Box<Proposal>>,
     pub(crate) fixes: CommandQueue<Box<FixesPublish>>,

@@ -141,8 +141,8 @@ impl ShardContext {
             given_up: GivenUpEvents::default(),
             unread: SharedOffset::new(self.unread),
             written: WrittenEvents::new(self.unread),
-            // Until the regions of the cluster are known.
-            exports: watch::Sender::new(Exports::Below(Offset(0))),
+            exports: watch::Sender::new(Exports::Below(Offset(0))), // Until the regions are known.
+            last_notes: Default::default(),
             removed: AtomicBool::new(false),
             reader,
             proposals,

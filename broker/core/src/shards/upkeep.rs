@@ -96,6 +96,8 @@ pub async fn store_suppressed_fixes(shards: &Arc<Shards>, name: &str) {
     // A note that is taken must be submitted, even if the caller stops waiting.
     let _detached = runtime::spawn(async move {
         let shard = shards.get(index);
+        // A second caller finds nothing to note, but must wait for the notes of the first one.
+        let _turn = shard.last_notes.lock().await;
         // The log applies commands in order, so the answer to a tick is that to the notes.
         if note_seen(shard).await
             && let Err(refusal) = shard
