@@ -10,7 +10,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use meridian_auth::Scope;
-use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::broker::{Broker, count_refused};
 use meridian_core::decision::PublicationRefusal;
@@ -69,7 +68,8 @@ pub(super) async fn publish(
     let packet_max = api.node.broker.session_limits.max_packet as usize;
     // Base64 makes four characters of three bytes; JSON text seldom needs more.
     let body = read_body(body, 2 * packet_max + FRAME_BYTES_MAX).await?;
-    let message = message(request::object(&body)?, packet_max)?;
+    let now_ms = api.node.broker.dispatch.clocks.message_ms();
+    let message = message(request::object(&body)?, packet_max, now_ms)?;
     if !api.node.broker.access.open().may_publish(&message.topic) {
         return Err(HttpProblem::forbidden("only the broker publishes to this topic").at("/topic"));
     }
@@ -192,7 +192,11 @@ async fn take_limits(
     Ok(())
 }
 
-fn message(publish: PublishBody, packet_max: usize) -> Result<RoutedMessage, HttpProblem> {
+fn message(
+    publish: PublishBody,
+    packet_max: usize,
+    received_ms: i64,
+) -> Result<RoutedMessage, HttpProblem> {
     let topic = Text::new(Bytes::from(publish.topic))
         .map_err(|error| HttpProblem::invalid("/topic", error.to_string()))?;
     let topic =
@@ -251,7 +255,7 @@ fn message(publish: PublishBody, packet_max: usize) -> Result<RoutedMessage, Htt
         })),
         publisher: Text::from_static(""),
         owner: Owner::default(),
-        received_ms: wall_ms(),
+        received_ms,
     })
 }
 

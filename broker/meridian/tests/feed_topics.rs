@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meridian_chaos_tests::shim::Slot;
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 use serde_json::{Value, json};
@@ -169,4 +170,20 @@ fn the_messages_of_a_gateway_are_judged_in_their_order_on_all_nodes() {
         ["geo/hel/311000002/position", "geo/oulu/230000001/position"]
     );
     assert!(last.values().all(|times| times.is_sorted()));
+}
+
+#[test]
+fn a_node_with_a_slow_clock_takes_present_positions_from_the_api() {
+    let mut cluster = Cluster::start(3, FEEDS);
+    let faults = cluster.nodes[0].restart_with_faults();
+    cluster.wait_for_all_replicas();
+    faults.set(Slot::ClockMs, -600_000).unwrap();
+    let node = &cluster.nodes[0];
+    // The node has to hear the clocks of both other nodes first.
+    node.until("a position to be stored", || {
+        let fix = json!({ "mmsi": 7, "rxuxtime": now_ms() / 1000, "lat": 60.1, "lon": 24.9 });
+        let body = json!({ "topic": "ais/data", "qos": 1, "payload": fix.to_string() });
+        let request = ureq::post(node.api("publish")).content_type("application/json");
+        request.send(body.to_string()).is_ok() && ureq::get(node.api("positions/7")).call().is_ok()
+    });
 }

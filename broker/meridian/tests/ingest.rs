@@ -178,3 +178,17 @@ fn a_message_on_any_topic_reaches_subscribers_as_it_came() {
     assert_eq!(answer.status, 200, "{}", answer.text);
     assert_eq!(ingest.broker.get("positions/truck")["lat"], 60.15);
 }
+
+#[test]
+fn a_device_answers_its_command_over_http() {
+    let ingest = Ingest::start("");
+    assert_eq!(ingest.post("/gps/hel/truck", &fix(10, 60.15)).status, 200);
+    let commands = "devices/truck/commands";
+    let request = ureq::post(ingest.broker.api(commands)).content_type("application/json");
+    request.send(r#"{"name":"lock"}"#).unwrap();
+    let path = "/publish/gps/hel/truck/answer/lock";
+    assert_eq!(ingest.send("POST", path, &[], b"locked").status, 200);
+    ingest.broker.until("the answer", || {
+        ingest.broker.get(commands)["data"][0]["answer"] == "locked"
+    });
+}

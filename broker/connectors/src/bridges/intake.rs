@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
-use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_config::BridgeConfig;
 use meridian_core::broker::Broker;
@@ -121,8 +120,8 @@ impl<'a> BridgeIntake<'a> {
             let is_repetition = may_repeat
                 && (tracking.is_repetition(&message, resend, accounts).await
                     || is_stored && tracking.is_outdated(&message).await);
-            // A stored answer comes again at each connect, and may be that of an earlier command.
-            if !(is_repetition || message.retain && is_stored) {
+            // A retained answer may be that of an earlier command.
+            if !message.retain {
                 let receipts = &broker.command_receipts;
                 receipts.note_publication(&message.topic, &message.payload, message.received_ms);
             }
@@ -173,7 +172,7 @@ impl<'a> BridgeIntake<'a> {
             properties: publish.properties.detach(),
             publisher: self.publisher.clone(),
             owner: Owner::default(),
-            received_ms: wall_ms(),
+            received_ms: self.broker.dispatch.clocks.message_ms(),
         })
     }
 }

@@ -293,6 +293,8 @@ impl IngestBackend {
         &self,
         message: RoutedMessage,
     ) -> Result<QuietZone, CommandRefusal> {
+        let receipts = &self.broker.command_receipts;
+        receipts.note_publication(&message.topic, &message.payload, message.received_ms);
         self.broker.publish_again(message, true).await
     }
 }
