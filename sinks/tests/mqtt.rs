@@ -428,3 +428,13 @@ async fn a_broker_that_limits_the_rate_gets_everything_little_by_little() {
         assert!(arrived.into_iter().eq(0..50));
     }
 }
+
+#[tokio::test]
+async fn an_interrupted_batch_goes_on_at_its_first_message_without_a_puback() {
+    let (broker, folder) = (LimitedBroker::closing(4), tempfile::tempdir().unwrap());
+    let options = options(&format!("mqtt://127.0.0.1:{}", broker.port));
+    let mut sink = sink(options, folder.path());
+    sink.open(&[]).await.unwrap();
+    let written = sink.write(&records("s", 0, 9), &cursors(9)).await.unwrap();
+    assert_eq!(written.unsent, 5);
+}

@@ -171,6 +171,14 @@ impl BufferedSocket {
                 // Some brokers close the connection after a refusal, which is the cause then.
                 let result = match flight.has_failed() {
                     true => flight.settle(),
+                    false if flight.has_begun() => {
+                        tracing::warn!(%error, "Lost the connection to the remote broker during a batch");
+                        let settled = flight.settle();
+                        settled.map(|settled| Settled {
+                            is_interrupted: true,
+                            ..settled
+                        })
+                    }
                     false => Err(error),
                 };
                 // The caller may have given up meanwhile.

@@ -47,6 +47,8 @@ pub(super) struct Settled {
     pub(super) again: Option<usize>,
     /// Only events before `again`.
     pub(super) refused: RejectedEvents,
+    /// Whether the connection has ended, without a sign that the remote broker limits the rate.
+    pub(super) is_interrupted: bool,
 }
 
 /// The state of one batch; see the module documentation.
@@ -202,7 +204,11 @@ impl Flight {
         }
         let mut refused = self.refused;
         refused.retain(|(index, _)| again.is_none_or(|again| *index < again));
-        Ok(Settled { again, refused })
+        Ok(Settled {
+            again,
+            refused,
+            is_interrupted: false,
+        })
     }
 }
 

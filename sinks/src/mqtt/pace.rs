@@ -38,9 +38,13 @@ impl SendPace {
         }
     }
 
-    /// Begins a batch of `size` messages at `now`. Returns how many of them may be sent, and the
-    /// time to wait before.
-    pub(super) fn begin(&mut self, now: Instant, size: usize) -> (usize, Duration) {
+    /// The largest batch that may be sent now.
+    pub(super) fn per_second(&self) -> usize {
+        self.messages
+    }
+
+    /// Begins a batch of `size` messages at `now`. Returns the time to wait before.
+    pub(super) fn begin(&mut self, now: Instant, size: usize) -> Duration {
         let wait = match self.next {
             Some(next) if self.messages < usize::MAX => next.saturating_duration_since(now),
             _ => Duration::ZERO,
@@ -53,7 +57,7 @@ impl SendPace {
             messages => SECOND * count(size.min(messages)) / count(messages),
         };
         self.next = Some(now + wait + share);
-        (self.messages, wait)
+        wait
     }
 
     /// The remote broker has accepted only this many messages.
@@ -80,18 +84,25 @@ impl SendPace {
 mod tests {
     use super::*;
 
+    fn begin(pace: &mut SendPace, now: Instant, size: usize) -> (usize, Duration) {
+        (pace.per_second(), pace.begin(now, size))
+    }
+
     #[test]
     fn the_pace_follows_what_the_broker_accepts_and_stays_below_the_configured_one() {
         let started = Instant::now();
         let mut pace = SendPace::new(None);
         for _ in 0..3 {
-            assert_eq!(pace.begin(started, 1000), (usize::MAX, Duration::ZERO));
+            assert_eq!(
+                begin(&mut pace, started, 1000),
+                (usize::MAX, Duration::ZERO)
+            );
             pace.hold(1000);
         }
         pace.fall(100);
-        assert_eq!(pace.begin(started, 1000), (100, SECOND));
+        assert_eq!(begin(&mut pace, started, 1000), (100, SECOND));
         assert_eq!(
-            pace.begin(started + 3 * SECOND, 1000),
+            begin(&mut pace, started + 3 * SECOND, 1000),
             (100, Duration::ZERO)
         );
         pace.hold(7);
@@ -111,11 +122,11 @@ mod tests {
     fn batches_smaller_than_the_pace_follow_each_other_sooner() {
         let started = Instant::now();
         let mut pace = SendPace::new(Some(5000));
-        assert_eq!(pace.begin(started, 1000), (5000, Duration::ZERO));
-        assert_eq!(pace.begin(started, 1000), (5000, SECOND / 5));
+        assert_eq!(begin(&mut pace, started, 1000), (5000, Duration::ZERO));
+        assert_eq!(begin(&mut pace, started, 1000), (5000, SECOND / 5));
         pace.fall(2000);
         for _ in 0..BATCHES_BEFORE_MORE {
-            let _begun = pace.begin(started, 1000);
+            let _begun = begin(&mut pace, started, 1000);
             pace.hold(1000);
         }
         assert_eq!(pace.messages, 4000);

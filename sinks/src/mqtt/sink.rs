@@ -181,39 +181,41 @@ impl Sink for MqttSink {
             let forwards = self.options.forwards_messages();
             forwards.map_err(|reason| SinkError::Blocked(format!("protocol {reason}")))?;
         }
-        let (at_once, wait) = self.pace.begin(Instant::now(), batch.len());
-        tokio::time::sleep(wait).await;
-        let now = &batch[..at_once.min(batch.len())];
-        let (mut messages, mut dead) = (Vec::with_capacity(now.len()), Vec::new());
-        for (index, record) in now.iter().enumerate() {
-            match self.message(index, record) {
+        let (mut messages, mut dead, mut settled) = (Vec::new(), Vec::new(), 0);
+        // Only the messages that are sent count for the pace.
+        while settled < batch.len() && messages.len() < self.pace.per_second() {
+            match self.message(settled, &batch[settled]) {
                 Ok(message) => messages.extend(message),
-                Err(reason) => dead.push((index, reason)),
+                Err(reason) => dead.push((settled, reason)),
             }
+            settled += 1;
         }
-        let mut settled = now.len();
         if !messages.is_empty() {
+            let sent = Vec::from_iter(messages.iter().map(|message| message.index));
+            tokio::time::sleep(self.pace.begin(Instant::now(), sent.len())).await;
             let answered = self.connection().await?.publish(messages).await?;
             dead.extend(answered.refused);
-            match answered.again {
-                None => self.pace.hold(now.len()),
-                Some(again) => {
-                    settled = again;
-                    self.pace.fall(again);
-                    // Late answers would be taken for those to other messages.
-                    self.connection = None;
-                    tracing::warn!(
-                        sent = now.len(),
-                        accepted = again,
-                        "The remote broker accepted only a part of the messages: set rate if the broker limits their number"
-                    );
-                }
+            if let Some(again) = answered.again {
+                settled = again;
+                // Late answers would be taken for those to other messages.
+                self.connection = None;
+            }
+            let accepted = sent.partition_point(|index| *index < settled);
+            if answered.again.is_none() {
+                self.pace.hold(accepted);
+            } else if !answered.is_interrupted {
+                self.pace.fall(accepted);
+                tracing::warn!(
+                    sent = sent.len(),
+                    accepted,
+                    "The remote broker accepted only a part of the messages: set rate if the broker limits their number"
+                );
             }
         }
         dead.retain(|(index, _)| *index < settled);
         let dead: Vec<_> = dead
             .into_iter()
-            .map(|(index, reason)| (&now[index], reason))
+            .map(|(index, reason)| (&batch[index], reason))
             .collect();
         let accepted = settled - dead.len();
         let dead_letters = self.dead_letters.store(&dead, accepted).await?;

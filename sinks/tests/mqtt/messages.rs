@@ -85,3 +85,16 @@ async fn corrections_and_figures_fill_the_template_of_the_topic() {
         );
     }
 }
+
+#[tokio::test]
+async fn messages_that_are_too_old_do_not_use_up_the_rate() {
+    let (broker, folder) = (Mosquitto::start(), tempfile::tempdir().unwrap());
+    let mut options = options(&broker.url());
+    options.rate = Some(10);
+    options.message_age_max = Some(std::time::Duration::from_secs(600));
+    let mut sink = sink(options, folder.path());
+    sink.open(&[]).await.unwrap();
+    let old = Vec::from_iter((0..100).map(|at| logged(message("s", at, b"old"))));
+    let written = sink.write_records(&old, &cursors(100)).await.unwrap();
+    assert_eq!(written.unsent, 0);
+}

@@ -49,6 +49,31 @@ impl LimitedBroker {
         });
         broker
     }
+
+    /// Starts a broker that accepts `limit` messages, and then closes the connection.
+    pub(super) fn closing(limit: usize) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let broker = LimitedBroker {
+            port: listener.local_addr().unwrap().port(),
+            accepted: Arc::default(),
+        };
+        let accepted = Arc::clone(&broker.accepted);
+        std::thread::spawn(move || {
+            let (client, _) = listener.accept().unwrap();
+            let socket = client.try_clone().unwrap();
+            let _closed = serve(client, |payload| {
+                let mut accepted = accepted.lock().unwrap();
+                if accepted.len() == limit {
+                    // It goes on reading: a reset could take the PUBACKs with it.
+                    let _closed_already = socket.shutdown(std::net::Shutdown::Write);
+                    return None;
+                }
+                accepted.push(payload);
+                Some(ReasonCode::Success)
+            });
+        });
+        broker
+    }
 }
 
 fn serve(
