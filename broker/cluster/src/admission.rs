@@ -115,12 +115,15 @@ async fn give_number(groups: &LocalGroups, member: &log::ClusterNode) -> v1::Ref
             ..Default::default()
         };
     }
+    // An earlier member at this address may still be leaving.
     let lost = {
         let meta = groups.meta.lock();
         let mut nodes = meta.nodes().values();
-        nodes.find(|node| node.address == member.address).cloned()
+        nodes
+            .find(|node| node.address == member.address && !node.leaving)
+            .cloned()
     };
-    if let Some(lost) = lost.filter(|lost| !lost.leaving) {
+    if let Some(lost) = lost {
         tracing::warn!(
             node = lost.id,
             address = lost.address,

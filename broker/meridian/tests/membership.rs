@@ -304,17 +304,7 @@ fn a_shard_without_a_leader_does_not_delay_the_queues_of_other_shards() {
         let path = format!("shards/{group}/move/2/1");
         assert_eq!(cluster.nodes[stays].post(&path), 202);
     }
-    // All groups begin at the first node, and half of them move. A group that is still moving would
-    // have lost its leader, or half of its voters.
-    cluster.until("every group to be where it belongs", |cluster| {
-        let nodes = cluster.nodes[stays].get("nodes");
-        let groups = nodes["data"][0]["groups"].as_array().unwrap();
-        let meta = groups.iter().find(|group| group["group"] == "meta");
-        let voters = meta.unwrap()["voters"].as_object().unwrap();
-        let shards = cluster.nodes[stays].get("shards");
-        let mut shards = shards["data"].as_array().unwrap().iter();
-        voters.keys().eq(["1"]) && shards.all(|shard| shard["settled"] == true)
-    });
+    wait_until_settled(&cluster);
     let mqtt = cluster.nodes[stays].mqtt;
     let names: Vec<String> = (0..32).map(|number| format!("client-{number}")).collect();
     let login = |name| {
@@ -353,4 +343,45 @@ fn a_shard_without_a_leader_does_not_delay_the_queues_of_other_shards() {
     for name in &served[1..] {
         assert_eq!(login(name).messages_until(1).len(), 1, "{name}");
     }
+}
+
+/// Waits until each group has its only replica where it belongs, and `meta` on the first node.
+fn wait_until_settled(cluster: &Cluster) {
+    // All groups begin at the first node, and half of them move. A group that is still moving would
+    // have lost its leader, or half of its voters.
+    cluster.until("every group to be where it belongs", |cluster| {
+        let nodes = cluster.nodes[0].get("nodes");
+        let groups = nodes["data"][0]["groups"].as_array().unwrap();
+        let meta = groups.iter().find(|group| group["group"] == "meta");
+        let voters = meta.unwrap()["voters"].as_object().unwrap();
+        let shards = cluster.nodes[0].get("shards");
+        let mut shards = shards["data"].as_array().unwrap().iter();
+        voters.keys().eq(["1"]) && shards.all(|shard| shard["settled"] == true)
+    });
+}
+
+#[test]
+fn a_node_that_loses_its_disk_again_during_its_replacement_leaves_no_dead_member() {
+    let config = "replication = 1\n[sharding]\nregions = [\"hel\"]\ndefault_shards = 1\n";
+    let mut cluster = Cluster::start(2, config);
+    for path in ["shards/meta/move/2/1", "shards/hel/move/1/2"] {
+        assert_eq!(cluster.nodes[0].post(path), 202);
+    }
+    cluster.until("the second node to lead", |it| {
+        it.leader_of("hel", 0) == Some(1)
+    });
+    wait_until_settled(&cluster);
+    // Node 2 cannot be removed, because `hel` has no leader.
+    for new in [4, 6] {
+        cluster.nodes[1].kill();
+        lose_volume(&cluster.nodes[1]);
+        cluster.nodes[1].restart();
+        cluster.until("the new number", |it| members(&it.nodes[0]).contains(&new));
+    }
+    let nodes = cluster.nodes[0].get("nodes");
+    let mut all = nodes["data"].as_array().unwrap().iter();
+    assert!(
+        all.all(|node| node["id"] != 4 || node["leaving"] == true),
+        "{nodes}"
+    );
 }
