@@ -186,3 +186,15 @@ def test_days_that_no_replica_has_are_refused_and_then_given_up(tmp_path):
         left = track(new, "van")
         assert len(left) < len(TIMES) and left == TIMES[len(TIMES) - len(left):]
         done(new, "DELETE", "devices/erased")
+
+
+@long_run
+def test_a_standby_node_that_lacks_days_is_not_promoted(tmp_path):
+    with history_before_the_last_node(tmp_path, 2, 1) as (old, new):
+        file = new.folder / "meridian.toml"
+        file.write_text(file.read_text().replace("[node]\n", "[node]\nstandby = true\n"))
+        kill_during_its_copy(new, [old])
+        with paused_copy(new):
+            old.kill()
+            status, refusal = call(new, "POST", "cluster/promote?forced=true")
+            assert status == 409 and "lacks days" in json.dumps(refusal)

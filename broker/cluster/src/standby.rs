@@ -14,6 +14,7 @@ use meridian_base::runtime;
 use meridian_core::call::ReadIndexCall;
 use meridian_core::peers::received_within;
 use meridian_core::shards::{CommandRefusal, Shard};
+use meridian_proto::NodeId;
 use meridian_shard::{MetaReply, standby};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -79,6 +80,11 @@ pub enum NotPromoted {
         .0.join(", ")
     )]
     LacksShards(Vec<String>),
+    /// The votes could not move, and the site would have no majority without the other one.
+    #[error(
+        "node {0} of this site does not answer: start it, or remove it with `meridian cluster evict {0}`"
+    )]
+    Silent(NodeId),
     /// The change was not recorded.
     #[error("could not record the promotion: {0}; try again")]
     Change(#[from] CommandRefusal),
@@ -130,11 +136,35 @@ impl Standby {
         if lag.is_none_or(|lag| lag > PROMOTION_LAG_MAX) {
             return Err(NotPromoted::Behind);
         }
+        if let Some(node) = self.silent_standby() {
+            return Err(NotPromoted::Silent(node));
+        }
         let entry = standby::promotion(!standby::is_promoted(&self.groups.meta.lock()));
         match self.groups.meta.change(entry).await? {
             MetaReply::Done => Ok(()),
             _ => Err(NotPromoted::Change(CommandRefusal::Unknown)),
         }
+    }
+
+    /// Another node of this site that does not answer, and is not being removed.
+    fn silent_standby(&self) -> Option<NodeId> {
+        let (connected, standbys) = (self.others.connected_peers(), self.groups.meta.standbys());
+        let meta = self.groups.meta.lock();
+        let staying = meta.nodes().iter().filter(|(_, node)| !node.leaving);
+        let mut site = staying
+            .map(|(id, _)| *id)
+            .filter(|id| standbys.contains(id));
+        site.find(|id| *id != self.groups.id && !connected.contains(id))
+    }
+
+    /// Says which history a new cluster of this node would lack. The lag counts only log entries.
+    pub(super) fn lacking_history(&self) -> Option<String> {
+        let mut shards = self.groups.shards.iter();
+        let shard = shards.find(|shard| !shard.lacking_days().is_empty())?;
+        let name = &shard.name;
+        Some(format!(
+            "this node lacks days of the history of {name}: promote another node"
+        ))
     }
 
     /// Makes this process start again, as the only member of a new cluster with the data of this
@@ -164,6 +194,7 @@ impl Standby {
                 "node {node} of the site that serves clients still reaches this one: repair the network to it"
             ));
         }
+        objections.extend(self.lacking_history());
         if !objections.is_empty() && !replaces_running {
             return Err(NotPromoted::Answers(objections));
         }

@@ -100,6 +100,7 @@ impl TakeoverVoter {
         if lag.is_some()
             && (entries, from) > (takeover.entries, self.groups.id)
             && from != self.groups.id
+            && self.keeper.standby.lacking_history().is_none()
         {
             return v1::Verdict {
                 has_more: true,
@@ -133,6 +134,9 @@ impl TakeoverVoter {
     async fn ask_standbys(&self, witness: &WitnessOptions, trial: bool) -> Result<(), String> {
         let has_all = self.keeper.standby.check_replicas();
         has_all.map_err(|error| error.to_string())?;
+        if let Some(lacking) = self.keeper.standby.lacking_history() {
+            return Err(lacking);
+        }
         let takeover = self.takeover_request(witness, trial);
         let own = self.answer_takeover(self.groups.id, &takeover);
         if !own.granted {

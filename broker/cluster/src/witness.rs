@@ -63,6 +63,15 @@ struct Witness {
     silences: BTreeMap<String, LeaseSilence>,
     /// By cluster: until when it counts as serving.
     serving: BTreeMap<String, Instant>,
+    /// By cluster: its last lease.
+    leases: BTreeMap<String, GrantedLease>,
+}
+
+struct GrantedLease {
+    node: NodeId,
+    /// The clusters that the holder has replaced.
+    replaces: Vec<String>,
+    until: Instant,
 }
 
 impl Witness {
@@ -76,6 +85,7 @@ impl Witness {
             takeovers: stored.unwrap_or_default(),
             silences: BTreeMap::new(),
             serving: BTreeMap::new(),
+            leases: BTreeMap::new(),
         };
         // A folder that cannot be written must not show first in a disaster.
         witness.save(&witness.takeovers)?;
@@ -94,6 +104,7 @@ impl Witness {
         self.takeovers = takeovers;
         self.silences.remove(cluster);
         self.serving.remove(cluster);
+        self.leases.remove(cluster);
         tracing::warn!(cluster, node = node.0, successor, "A cluster was replaced");
         Ok(())
     }
@@ -108,8 +119,25 @@ impl Witness {
         })
     }
 
+    /// Returns a cluster with a lease that has replaced the same cluster as the asking one, and a
+    /// node of it. Neither of the two knows the other, as after two promotions at the same time.
+    fn rival(&self, lease: &v1::Lease, now: Instant) -> Option<(NodeId, String)> {
+        let mut holders = self.leases.iter().filter(|(_, held)| now < held.until);
+        let (cluster, held) = holders.find(|(cluster, held)| {
+            **cluster != lease.cluster_id
+                && !lease.replaces.contains(cluster)
+                && held.replaces.iter().any(|old| lease.replaces.contains(old))
+        })?;
+        Some((held.node, cluster.clone()))
+    }
+
     fn lease(&mut self, from: NodeId, lease: &v1::Lease, now: Instant) -> io::Result<v1::Verdict> {
         let cluster = &lease.cluster_id;
+        if !self.takeovers.contains_key(cluster)
+            && let Some((node, rival)) = self.rival(lease, now)
+        {
+            self.record(cluster, node, &rival)?;
+        }
         if let Some(replaced) = self.replaced(cluster) {
             return Ok(replaced);
         }
@@ -121,6 +149,12 @@ impl Witness {
         }
         let silence = self.silences.entry(cluster.clone());
         silence.or_insert(LeaseSilence::since(now)).end(lease, now);
+        let granted = GrantedLease {
+            node: from,
+            replaces: lease.replaces.clone(),
+            until: now + Duration::from_millis(lease.takeover_after_ms / 2),
+        };
+        self.leases.insert(cluster.clone(), granted);
         if lease.serves {
             // A node asks ten times within `takeover_after`.
             let recent = Duration::from_millis(lease.takeover_after_ms / 4);
@@ -257,6 +291,27 @@ mod tests {
         );
         let old = witness.lease(NodeId(1), &lease("a", &[]), at(73)).unwrap();
         assert_eq!((old.granted, old.successor.as_str()), (false, "b"));
+    }
+
+    #[test]
+    fn of_two_successors_of_a_cluster_the_one_with_a_lease_goes_on() {
+        let folder = tempfile::tempdir().unwrap();
+        let start = Instant::now();
+        let mut witness = Witness::open(folder.path().join("file"), start).unwrap();
+        let mut ask = |cluster, replaces: &[&str], seconds| {
+            let now = start + Duration::from_secs(seconds);
+            let verdict = witness
+                .lease(NodeId(4), &lease(cluster, replaces), now)
+                .unwrap();
+            (verdict.granted, verdict.successor)
+        };
+        assert!(ask("b", &["a"], 0).0);
+        assert_eq!(ask("c", &["a"], 1), (false, "b".to_owned()));
+        assert!(ask("b", &["a"], 2).0);
+        // A backup of the first cluster is restored when the second one is lost, too.
+        assert!(ask("d", &["a"], 60).0);
+        assert_eq!(ask("b", &["a"], 61), (false, "d".to_owned()));
+        assert!(ask("e", &["a", "d"], 62).0);
     }
 
     #[test]

@@ -159,3 +159,16 @@ fn two_regions_exchange_their_places_without_a_loss() {
         assert!(knows(&cluster.nodes[0], topic));
     }
 }
+
+#[test]
+fn the_sites_are_not_exchanged_while_a_node_that_stands_by_is_lost() {
+    let mut cluster = regions_of(1, 2, "");
+    cluster.nodes[2].kill();
+    let standby = &cluster.nodes[1];
+    standby.until("the loss to be noticed", || {
+        let nodes = standby.get("nodes");
+        let mut all = nodes["data"].as_array().unwrap().iter();
+        all.any(|node| node["id"] == 3 && node["up"] == false)
+    });
+    assert_eq!(standby.post("cluster/promote"), 409);
+}

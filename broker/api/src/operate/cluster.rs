@@ -374,7 +374,10 @@ pub(crate) async fn promote(
     match promoted {
         Ok(()) => Ok(StatusCode::ACCEPTED),
         Err(
-            error @ (NotPromoted::Serves | NotPromoted::Answers(_) | NotPromoted::LacksShards(_)),
+            error @ (NotPromoted::Serves
+            | NotPromoted::Answers(_)
+            | NotPromoted::LacksShards(_)
+            | NotPromoted::Silent(_)),
         ) => Err(HttpProblem::conflict(error.to_string())),
         Err(error) => Err(HttpProblem::unavailable(error.to_string())),
     }
