@@ -171,7 +171,7 @@ impl BufferedSocket {
                 // Some brokers close the connection after a refusal, which is the cause then.
                 let result = match flight.has_failed() {
                     true => flight.settle(),
-                    false if flight.has_begun() => {
+                    false if flight.has_begun() && matches!(error, SinkError::Retry(_)) => {
                         tracing::warn!(%error, "Lost the connection to the remote broker during a batch");
                         let settled = flight.settle();
                         settled.map(|settled| Settled {

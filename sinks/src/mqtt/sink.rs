@@ -1,6 +1,7 @@
 //! The MQTT sink.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_mqtt::packet::MessageProperties;
@@ -21,6 +22,9 @@ use crate::json;
 use crate::sink::{
     Confirmed, Content, Cursors, DestinationScope, Event, Record, Sink, SinkError, cursors_before,
 };
+
+/// Pause after an interrupted batch. Some brokers enforce their rate by ending the connection.
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Publishes events to another MQTT broker.
 pub struct MqttSink {
@@ -203,7 +207,9 @@ impl Sink for MqttSink {
             let accepted = sent.partition_point(|index| *index < settled);
             if answered.again.is_none() {
                 self.pace.hold(accepted);
-            } else if !answered.is_interrupted {
+            } else if answered.is_interrupted {
+                tokio::time::sleep(RECONNECT_DELAY).await;
+            } else {
                 self.pace.fall(accepted);
                 tracing::warn!(
                     sent = sent.len(),
