@@ -163,7 +163,7 @@ impl Standby {
         let shard = shards.find(|shard| !shard.lacking_days().is_empty())?;
         let name = &shard.name;
         Some(format!(
-            "this node lacks days of the history of {name}: promote another node"
+            "this node lacks days of the history of {name}: promote a node that has them, if there is one"
         ))
     }
 

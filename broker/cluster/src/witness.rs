@@ -29,6 +29,10 @@ use super::silence::{LeaseSilence, verdict};
 /// The number of a witness in handshakes. It ignores `node.id`, which a member may have, too.
 const WITNESS: NodeId = NodeId(u64::MAX - 1);
 
+/// For so long after a succession, a second successor is the result of a race, and has next to no
+/// data of its own. Later, only an operator can tell which one should serve.
+const RACE_WINDOW: Duration = Duration::from_secs(60);
+
 /// By the identity of each replaced cluster: the node that has replaced it, and the identity of the
 /// new cluster, which is empty until that has asked for a lease.
 type Takeovers = BTreeMap<String, (u64, String)>;
@@ -63,15 +67,8 @@ struct Witness {
     silences: BTreeMap<String, LeaseSilence>,
     /// By cluster: until when it counts as serving.
     serving: BTreeMap<String, Instant>,
-    /// By cluster: its last lease.
-    leases: BTreeMap<String, GrantedLease>,
-}
-
-struct GrantedLease {
-    node: NodeId,
-    /// The clusters that the holder has replaced.
-    replaces: Vec<String>,
-    until: Instant,
+    /// By replaced cluster: when this process has recorded its successor.
+    succeeded: BTreeMap<String, Instant>,
 }
 
 impl Witness {
@@ -85,7 +82,7 @@ impl Witness {
             takeovers: stored.unwrap_or_default(),
             silences: BTreeMap::new(),
             serving: BTreeMap::new(),
-            leases: BTreeMap::new(),
+            succeeded: BTreeMap::new(),
         };
         // A folder that cannot be written must not show first in a disaster.
         witness.save(&witness.takeovers)?;
@@ -104,7 +101,6 @@ impl Witness {
         self.takeovers = takeovers;
         self.silences.remove(cluster);
         self.serving.remove(cluster);
-        self.leases.remove(cluster);
         tracing::warn!(cluster, node = node.0, successor, "A cluster was replaced");
         Ok(())
     }
@@ -119,16 +115,23 @@ impl Witness {
         })
     }
 
-    /// Returns a cluster with a lease that has replaced the same cluster as the asking one, and a
-    /// node of it. Neither of the two knows the other, as after two promotions at the same time.
-    fn rival(&self, lease: &v1::Lease, now: Instant) -> Option<(NodeId, String)> {
-        let mut holders = self.leases.iter().filter(|(_, held)| now < held.until);
-        let (cluster, held) = holders.find(|(cluster, held)| {
-            **cluster != lease.cluster_id
-                && !lease.replaces.contains(cluster)
-                && held.replaces.iter().any(|old| lease.replaces.contains(old))
-        })?;
-        Some((held.node, cluster.clone()))
+    /// Returns a cluster that has just replaced the same cluster as the asking one, with its node.
+    /// Neither of the two knows the other, as after two promotions at the same time.
+    fn rival(&self, lease: &v1::Lease, now: Instant) -> Option<(u64, String)> {
+        let is_recent = |old: &&String| {
+            let succeeded = self.succeeded.get(*old);
+            succeeded.is_some_and(|at| now < *at + RACE_WINDOW)
+        };
+        let recent = lease.replaces.iter().filter(is_recent);
+        let mut successors = recent.filter_map(|old| self.takeovers.get(old));
+        let is_rival = |successor: &String| {
+            *successor != lease.cluster_id
+                && !lease.replaces.contains(successor)
+                && !self.takeovers.contains_key(successor)
+        };
+        successors
+            .find(|(_, successor)| is_rival(successor))
+            .cloned()
     }
 
     fn lease(&mut self, from: NodeId, lease: &v1::Lease, now: Instant) -> io::Result<v1::Verdict> {
@@ -136,7 +139,7 @@ impl Witness {
         if !self.takeovers.contains_key(cluster)
             && let Some((node, rival)) = self.rival(lease, now)
         {
-            self.record(cluster, node, &rival)?;
+            self.record(cluster, NodeId(node), &rival)?;
         }
         if let Some(replaced) = self.replaced(cluster) {
             return Ok(replaced);
@@ -145,16 +148,11 @@ impl Witness {
             let known = self.takeovers.get(replaced);
             if known.is_none_or(|(_, successor)| successor.is_empty()) {
                 self.record(replaced, from, cluster)?;
+                self.succeeded.insert(replaced.clone(), now);
             }
         }
         let silence = self.silences.entry(cluster.clone());
         silence.or_insert(LeaseSilence::since(now)).end(lease, now);
-        let granted = GrantedLease {
-            node: from,
-            replaces: lease.replaces.clone(),
-            until: now + Duration::from_millis(lease.takeover_after_ms / 2),
-        };
-        self.leases.insert(cluster.clone(), granted);
         if lease.serves {
             // A node asks ten times within `takeover_after`.
             let recent = Duration::from_millis(lease.takeover_after_ms / 4);
@@ -294,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_successors_of_a_cluster_the_one_with_a_lease_goes_on() {
+    fn of_two_successors_at_the_same_time_the_first_one_goes_on() {
         let folder = tempfile::tempdir().unwrap();
         let start = Instant::now();
         let mut witness = Witness::open(folder.path().join("file"), start).unwrap();
@@ -308,10 +306,9 @@ mod tests {
         assert!(ask("b", &["a"], 0).0);
         assert_eq!(ask("c", &["a"], 1), (false, "b".to_owned()));
         assert!(ask("b", &["a"], 2).0);
-        // A backup of the first cluster is restored when the second one is lost, too.
-        assert!(ask("d", &["a"], 60).0);
-        assert_eq!(ask("b", &["a"], 61), (false, "d".to_owned()));
-        assert!(ask("e", &["a", "d"], 62).0);
+        assert!(ask("d", &["a", "b"], 3).0, "it knows the first successor");
+        assert!(ask("d", &["a", "b"], 4).0);
+        assert!(ask("e", &["a"], 600).0, "an old backup is restored");
     }
 
     #[test]
