@@ -1,6 +1,7 @@
 //! Publishes a message of the API, with the same limits as for clients.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
@@ -33,6 +34,8 @@ use crate::http::request;
 
 /// Room for the JSON around a payload, bytes: more than the longest topic needs.
 const FRAME_BYTES_MAX: usize = 512 << 10;
+/// Longest wait until this node has applied the positions that it has published.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A message. It has `payload` or `payload_base64`, not both.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -157,9 +160,17 @@ async fn publish_for(
         })?;
     }
     let bytes = message.payload.len();
+    let is_judged = message.qos > QoS::AtMostOnce && broker.tracking.reads(&message.topic);
+    let judging = is_judged.then(|| broker.shards.map().of_topic(&message.topic));
     let published = broker.publish(message).await;
     published
         .map_err(|error| without_internals(caller, HttpProblem::unavailable(error.to_string())))?;
+    if let Some(shard) = judging.map(|index| broker.shards.get(index))
+        && !shard.leading.leads()
+    {
+        // The leader has answered. The caller's next request reads the replica of this node.
+        let _is_stored_anyway = shard.catch_up(CATCH_UP_TIMEOUT).await;
+    }
     if let Some(of_caller) = of_caller {
         of_caller.meter.received(bytes);
     }
