@@ -270,7 +270,8 @@ impl ObserverSession {
                     Some(command) => {
                         let is_refusal = matches!(command, ObserverCommand::Refused);
                         self.command(command).await?;
-                        if is_refusal && self.observed.is_empty() && self.asked.is_empty() && commands.is_empty() {
+                        let is_idle = self.observed.is_empty() && self.asked.is_empty();
+                        if is_refusal && is_idle && commands.is_empty() {
                             return Ok(());
                         }
                     }
