@@ -46,7 +46,7 @@ impl ApiPeer {
         let chain = connection.peer_certificates().unwrap_or_default().to_vec();
         let user = tls.user(&chain);
         let certificate = generation.map(|generation| {
-            let certificate_check = CertificateCheck::new(Arc::clone(tls), generation);
+            let certificate_check = CertificateCheck::new(Arc::clone(tls), generation, &chain);
             Mutex::new(CallerCertificate {
                 chain,
                 certificate_check,

@@ -206,7 +206,7 @@ impl ListenerTls {
         (current.trust.as_ref().is_none_or(takes), current.generation)
     }
 
-    /// Checks the certificates that a client has shown in another handshake than that of rustls.
+    /// Checks the certificates that a client has shown, outside a handshake of rustls.
     /// Returns the generation of the trust that accepts them; `None` if they are refused.
     pub fn admit(&self, chain: &[CertificateDer<'_>]) -> Option<u64> {
         let current = self.current.read();

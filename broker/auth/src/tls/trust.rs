@@ -2,20 +2,23 @@
 //!
 //! `client_ca, client_crl ─► **trust** ─► existing connections`. A handshake checks once. When an
 //! authority is removed or a certificate is put on a revocation list, connected clients are checked
-//! again. For most of them, a comparison of names and serial numbers is enough. TLS keeps the
-//! certificates that a client has shown anyway.
+//! again. For most of them, a comparison of names and serial numbers is enough. A client is also
+//! checked when one of its certificates expires. TLS keeps the certificates that a client has shown
+//! anyway.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
+use std::time::Duration;
 
+use meridian_base::runtime::wall_ms;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use x509_parser::prelude::{
     CertificateRevocationList, FromDer as _, RevokedCertificate, X509Certificate, X509Name,
 };
 
-use super::ListenerTls;
+use super::{ListenerTls, Validity};
 
 /// The rules for client certificates, from one reading of the files.
 pub(super) struct Trust {
@@ -139,22 +142,54 @@ fn hash(issuer: &X509Name<'_>, serial: &[u8]) -> u64 {
     hasher.finish()
 }
 
+/// Returns the next time after `now_ms` at which a certificate of `chain` expires, or the time at
+/// which its leaf has expired. Clients may also send expired certificates that no path needs.
+fn next_expiry_ms(chain: &[CertificateDer<'_>], now_ms: i64) -> i64 {
+    let expiry_ms = |(place, certificate): (usize, &CertificateDer<'_>)| {
+        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+        let expiry_ms = (Validity::of(&parsed).until_s + 1) * 1000;
+        (place == 0 || expiry_ms > now_ms).then_some(expiry_ms)
+    };
+    let expiries = chain.iter().enumerate().filter_map(expiry_ms);
+    expiries.min().unwrap_or(i64::MAX)
+}
+
 /// The check that a connection's certificate has passed. Small, because every connection with a
 /// certificate has one.
 pub struct CertificateCheck {
     tls: Arc<ListenerTls>,
     /// Generation of the trust that accepted the certificate.
     generation: u64,
+    /// By the wall clock, which also judges a handshake.
+    next_expiry_ms: i64,
 }
 
 impl CertificateCheck {
-    /// For a connection whose handshake saw this `generation` of the files.
-    pub fn new(tls: Arc<ListenerTls>, generation: u64) -> Self {
-        CertificateCheck { tls, generation }
+    /// For a connection whose handshake saw `chain`, and this `generation` of the files.
+    pub fn new(tls: Arc<ListenerTls>, generation: u64, chain: &[CertificateDer<'_>]) -> Self {
+        CertificateCheck {
+            tls,
+            generation,
+            next_expiry_ms: next_expiry_ms(chain, wall_ms()),
+        }
+    }
+
+    /// Time after which [`CertificateCheck::holds`] must be asked, even if no file changes.
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
+        let left_ms = u64::try_from(self.next_expiry_ms.saturating_sub(wall_ms()));
+        Duration::from_millis(left_ms.unwrap_or(0)).min(crate::CREDENTIAL_LIFETIME)
     }
 
     /// Whether the client that has shown `chain` would still be accepted.
     pub fn holds(&mut self, chain: &[CertificateDer<'_>]) -> bool {
+        let now_ms = wall_ms();
+        if now_ms >= self.next_expiry_ms {
+            let Some(generation) = self.tls.admit(chain) else {
+                return false;
+            };
+            (self.generation, self.next_expiry_ms) = (generation, next_expiry_ms(chain, now_ms));
+        }
         if self.tls.trust_generation() == self.generation {
             return true;
         }

@@ -253,13 +253,16 @@ impl<S: ClientStream> Connection<S> {
     /// Wakes up no later than the first deadline.
     fn set_alarm(&mut self) {
         let session = &mut self.conversation.session;
-        self.limits
-            .look_whether_stuck(&self.packets, session, runtime::now());
-        let expires = self.conversation.context.identity.expires();
+        let now = runtime::now();
+        self.limits.look_whether_stuck(&self.packets, session, now);
+        let context = &self.conversation.context;
+        let expires = context.identity.expires();
         let accepted = self.conversation.accepted.as_deref();
+        let certificate = accepted.and(context.peer.certificate_check.as_ref());
         let replay = accepted.and_then(|(_, parts)| parts.subscriptions.replays.paused_until());
         let first = expires
             .into_iter()
+            .chain(certificate.map(|check| now + check.time_left()))
             .chain(replay)
             .chain(self.limits.deadline(session))
             .min();

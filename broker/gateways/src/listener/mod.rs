@@ -441,10 +441,10 @@ async fn secure(
     tls: &Arc<ListenerTls>,
 ) -> io::Result<(TlsStream<TcpStream>, Option<Text>, Option<CertificateCheck>)> {
     let (stream, generation) = tls.accept(stream).await?;
-    let certificates = stream.get_ref().1.peer_certificates();
-    let user = tls.user(certificates.unwrap_or_default());
-    let certificate_check =
-        generation.map(|generation| CertificateCheck::new(Arc::clone(tls), generation));
+    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let user = tls.user(certificates);
+    let certificate_check = generation
+        .map(|generation| CertificateCheck::new(Arc::clone(tls), generation, certificates));
     Ok((stream, user, certificate_check))
 }
 

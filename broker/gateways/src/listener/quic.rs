@@ -179,8 +179,8 @@ async fn shake(
     let (connection, generation) = handshakes.run(origin, deadline, handshake).await?;
     let (send, receive) = connection.accept_bi().await?;
     let certificates = certificates(&connection);
-    let certificate_check =
-        generation.map(|since| CertificateCheck::new(Arc::clone(&acceptor.tls), since));
+    let certificate_check = generation
+        .map(|since| CertificateCheck::new(Arc::clone(&acceptor.tls), since, &certificates));
     let user = acceptor.tls.user(&certificates);
     let stream: AnyStream = Box::new(QuicStream {
         send,

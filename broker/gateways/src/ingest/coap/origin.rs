@@ -91,7 +91,7 @@ impl AddressValidator {
             AddressProof::None => (None, None),
             AddressProof::Key(name, _) => (Some(name.clone()), None),
             AddressProof::Certificate(chain, tls, generation) => {
-                let certificate_check = CertificateCheck::new(Arc::clone(tls), *generation);
+                let certificate_check = CertificateCheck::new(Arc::clone(tls), *generation, chain);
                 (tls.user_in(&chain[0]), Some(certificate_check))
             }
         };

@@ -319,20 +319,31 @@ fn s27_a_list_that_is_appended_to_an_older_one_counts() {
 }
 
 #[test]
-fn s27_an_expired_certificate_resumes_no_session() {
+fn s27_an_expired_certificate_loses_its_connection_and_resumes_no_session() {
     let (authority, tls) = (Authority::new(), free_port());
     let more = format!("client_ca = {:?}", authority.path("ca.pem"));
     let mut broker = Broker::start(&authority.listener("tls", tls, &more));
     let faults = broker.restart_with_faults();
+    let signed = SystemTime::now();
     let pair = authority.sign(|params| {
-        params.not_after = (SystemTime::now() + Duration::from_secs(3600)).into();
+        params.not_after = (signed + Duration::from_secs(3600)).into();
         params
             .distinguished_name
             .push(rcgen::DnType::CommonName, "brief");
     });
     let resuming = authority.client(Some(&pair));
-    let (reason, _client) = login(tls, resuming.clone(), Login::new("brief"));
+    let (reason, mut brief) = login(tls, resuming.clone(), Login::new("brief"));
     assert_eq!(reason, ReasonCode::Success);
-    faults.set(Slot::ClockMs, 2 * 3_600_000).unwrap();
+    let lasting = authority.client(Some(&authority.device("lasting", 2)));
+    let (_, mut lasting) = login(tls, lasting, Login::new("lasting"));
+
+    // The client is silent after this message, so only a timer can end its connection.
+    let passed_ms = i64::try_from(signed.elapsed().unwrap().as_millis()).unwrap();
+    faults.set(Slot::ClockMs, 3_599_000 - passed_ms).unwrap();
+    brief.send("a", "").unwrap();
+    let not_authorized = Some(Some(ReasonCode::NotAuthorized));
+    assert_eq!(brief.wait_for_disconnect(WAIT), not_authorized);
     assert!(refusal(tls, resuming).contains("CertificateExpired"));
+    let subscribed = lasting.subscribe(&["a"], QoS::AtMostOnce);
+    assert_eq!(subscribed, [ReasonCode::Success]);
 }
