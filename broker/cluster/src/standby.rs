@@ -69,6 +69,9 @@ pub enum NotPromoted {
         .0.join("; ")
     )]
     Answers(Vec<String>),
+    /// A new cluster of this node would lack the history that the text names.
+    #[error("{0}; with `--force`, these days are lost")]
+    LacksHistory(String),
     /// This node lacks data.
     #[error(
         "the site that serves clients does not answer, or this node is too far behind it to take over without a loss"
@@ -194,9 +197,13 @@ impl Standby {
                 "node {node} of the site that serves clients still reaches this one: repair the network to it"
             ));
         }
-        objections.extend(self.lacking_history());
+        let lacking = self.lacking_history().filter(|_| !replaces_running);
         if !objections.is_empty() && !replaces_running {
+            objections.extend(lacking);
             return Err(NotPromoted::Answers(objections));
+        }
+        if let Some(lacking) = lacking {
+            return Err(NotPromoted::LacksHistory(lacking));
         }
         Ok(self.start_again_alone(&survey.replacement())?)
     }

@@ -176,6 +176,20 @@ impl Survey {
         there.len() > 1 && groups.iter().all(has_majority)
     }
 
+    /// The clusters that serve clients.
+    pub fn serving(&self) -> impl Iterator<Item = ClusterId> {
+        let serving = self.0.iter().flat_map(|(_, answer)| match answer {
+            SurveyAnswer::Member {
+                cluster,
+                serves: true,
+                ..
+            } => cluster.as_slice(),
+            SurveyAnswer::Witness(serving) => serving,
+            _ => &[],
+        });
+        serving.copied()
+    }
+
     /// All clusters that the answers name, and all addresses that were asked.
     #[must_use]
     pub fn replacement(&self) -> Replacement {

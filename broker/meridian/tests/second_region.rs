@@ -1,5 +1,7 @@
 //! A second region stands by: it has all data, serves no clients, and takes over with one command.
 
+use std::time::{Duration, SystemTime};
+
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 
@@ -167,8 +169,36 @@ fn the_sites_are_not_exchanged_while_a_node_that_stands_by_is_lost() {
     let standby = &cluster.nodes[1];
     standby.until("the loss to be noticed", || {
         let nodes = standby.get("nodes");
-        let mut all = nodes["data"].as_array().unwrap().iter();
-        all.any(|node| node["id"] == 3 && node["up"] == false)
+        let all = || nodes["data"].as_array().unwrap().iter();
+        // A node that is far behind refuses for that reason first.
+        let lag_s = all().find_map(|node| node["standby_lag_s"].as_f64());
+        all().any(|node| node["id"] == 3 && node["up"] == false)
+            && lag_s.is_some_and(|lag| lag < 2.0)
     });
     assert_eq!(standby.post("cluster/promote"), 409);
+}
+
+/// Kills `node`, as if that had happened a minute ago, right after it had accepted a promotion.
+fn crash_during_promotion(node: &mut Broker) {
+    node.kill();
+    let marker = std::fs::File::create(node.folder.path().join("data/promote-node")).unwrap();
+    let promoted = SystemTime::now() - Duration::from_secs(60);
+    marker.set_modified(promoted).unwrap();
+}
+
+#[test]
+fn a_node_that_crashed_during_its_promotion_finishes_it_unless_another_one_was_promoted() {
+    let mut cluster = regions_of(1, 2, "");
+    cluster.nodes[0].kill();
+    cluster.nodes[1..]
+        .iter_mut()
+        .for_each(crash_during_promotion);
+    cluster.nodes[1].restart();
+    cluster.nodes[1].wait_until_ready();
+    retain(&cluster.nodes[1], "cmd/hel/b");
+
+    cluster.nodes[2].restart();
+    cluster.nodes[2].wait_until_ready();
+    assert!(knows(&cluster.nodes[2], "cmd/hel/b"));
+    assert_eq!(members(&cluster.nodes[1]).len(), 2);
 }

@@ -339,6 +339,10 @@ pub(crate) async fn rebalance(State(api): ApiState) -> Result<StatusCode, HttpPr
         })
         .await?;
     }
+    // The caller asks this node next whether the shards are in their places.
+    if !api.node.cluster.meta.catch_up().await {
+        tracing::debug!("This node does not show the new placement yet");
+    }
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -376,6 +380,7 @@ pub(crate) async fn promote(
         Err(
             error @ (NotPromoted::Serves
             | NotPromoted::Answers(_)
+            | NotPromoted::LacksHistory(_)
             | NotPromoted::LacksShards(_)
             | NotPromoted::Silent(_)),
         ) => Err(HttpProblem::conflict(error.to_string())),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use meridian_cluster::{Beginning, Replacement, Survey};
+use meridian_cluster::{Beginning, ClusterOptions, Replacement, Survey};
 use meridian_config::Config;
 use meridian_raft::Transport;
 use tokio::runtime::Runtime;
@@ -34,6 +34,25 @@ pub(super) struct KnownNodes {
     pub(super) objections: Vec<String>,
 }
 
+/// The addresses of the seeds and of the witness.
+pub(super) fn configured_addresses(cluster: &ClusterOptions) -> impl Iterator<Item = String> {
+    let witness = cluster.witness.iter().map(|witness| &witness.address);
+    cluster.seeds.iter().chain(witness).cloned()
+}
+
+/// Asks the nodes at `addresses` about their clusters.
+pub(super) fn survey(
+    runtime: &Runtime,
+    cluster: &ClusterOptions,
+    mut addresses: BTreeSet<String>,
+) -> Result<Survey, String> {
+    // A node that was alone has no address.
+    addresses.remove("");
+    let stranger = Transport::stranger(&cluster.name, cluster.transport_tls().as_ref());
+    let stranger = stranger.map_err(|error| format!("cannot ask the other nodes: {error}"))?;
+    Ok(runtime.block_on(Survey::of(&stranger, &addresses)))
+}
+
 impl Force {
     /// Asks all known nodes. Returns the clusters that the new one replaces.
     pub(super) fn ask_nodes(
@@ -53,20 +72,10 @@ impl Force {
             .unwrap_or_default();
         let mut addresses = known.members;
         addresses.extend(remembered.nodes);
-        addresses.extend(cluster.seeds.iter().cloned());
-        addresses.extend(
-            cluster
-                .witness
-                .iter()
-                .map(|witness| witness.address.clone()),
-        );
+        addresses.extend(configured_addresses(cluster));
         let possible = &known.possible - &addresses;
         addresses.extend(possible.iter().cloned());
-        // A node that was alone has no address.
-        addresses.remove("");
-        let stranger = Transport::stranger(&cluster.name, cluster.transport_tls().as_ref());
-        let stranger = stranger.map_err(|error| format!("cannot ask the other nodes: {error}"))?;
-        let mut survey = runtime.block_on(Survey::of(&stranger, &addresses));
+        let mut survey = survey(runtime, cluster, addresses)?;
         survey.disregard_refusals(&possible);
         let objections = [known.objections, survey.objections(beginning)].concat();
         self.overrule(&objections)?;

@@ -131,6 +131,9 @@ fn led_elsewhere(id: NodeId, nodes: &[NodeAnswer]) -> Option<String> {
     let Some(report) = find(id, nodes).and_then(|node| node.report.as_ref()) else {
         return Some(format!("node {id} does not report its shards"));
     };
+    if stands_by(id, nodes) {
+        return Some(format!("node {id} does not know of its promotion yet"));
+    }
     let is_left = |group: &&GroupReport| {
         let (leader, mut voters) = (group.raft.leader, group.raft.voters.keys());
         leader.is_none_or(|leader| stands_by(leader, nodes))
@@ -208,6 +211,13 @@ mod tests {
         assert!(left(Some(4), &both).is_some());
         assert!(left(None, &json!({ "4": "b" })).is_some());
         assert_eq!(left(Some(4), &json!({ "4": "b" })), None);
+    }
+
+    #[test]
+    fn a_region_has_not_taken_over_while_its_node_shows_the_former_roles() {
+        let group = json!({ "group": "hel", "leader": 1, "voters": { "1": "a" } });
+        let nodes = [node(1, false, &group), node(4, true, &group)];
+        assert!(led_elsewhere(NodeId(4), &nodes).is_some());
     }
 
     #[test]

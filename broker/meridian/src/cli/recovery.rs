@@ -15,8 +15,8 @@ use meridian_cluster::{Beginning, ClusterOptions, Replacement, founding_marker, 
 use meridian_config::{Config, environment};
 use meridian_proto::NodeId;
 use meridian_raft::{
-    ClusterId, NEWEST_VERSION, StoppedGroup, Storage, StorageOptions, all_closed, lacking_groups,
-    recover_as_only_member, stopped_groups, wait_until_free,
+    ClusterId, NEWEST_VERSION, StoppedGroup, Storage, StorageOptions, Successor, all_closed,
+    lacking_groups, recover_as_only_member, stopped_groups, wait_until_free,
 };
 use meridian_shard::log::MetaEntry;
 use meridian_shard::{META_GROUP, facts, standby};
@@ -25,11 +25,15 @@ use rustix::fs::Mode;
 use tokio::runtime::Runtime;
 
 use super::CommandResult;
-use super::new_cluster::{Force, KnownNodes};
+use super::new_cluster::{Force, KnownNodes, configured_addresses, survey};
 use super::terminal::{counted, printable};
 
 /// How long the store of this process or of the previous one may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node that starts later than this after its promotion has crashed or was stopped, and another
+/// node may have been promoted meanwhile. An earlier start does not wait for the nodes of the lost
+/// site a second time.
+const PROMOTION_AGE_MAX: Duration = Duration::from_secs(10);
 const NO_CLUSTER: &str =
     "cluster.bind is not set: give the configuration file of a cluster node with --config";
 
@@ -140,13 +144,27 @@ pub(super) fn finish_promotion(config: &Config) -> CommandResult {
     let runtime = super::runtime()?;
     wait_until_free(&config.node.data_dir, CLOSE_TIMEOUT).map_err(|error| failed(&error))?;
     let survivor = Survivor::open(&runtime, config).map_err(|error| failed(&error))?;
-    let id = survivor.continue_alone(&runtime, (config, cluster), replacement);
+    let promoted = std::fs::metadata(&marker).and_then(|marker| marker.modified());
+    let age = promoted.map_err(|error| failed(&error))?.elapsed();
+    let successor = match age {
+        Ok(age) if age <= PROMOTION_AGE_MAX => Ok(None),
+        _ => survivor.find_successor(&runtime, cluster, &replacement),
+    };
+    let successor = successor.map_err(|error| failed(&error))?;
+    let id = match successor {
+        Some(id) => survivor.give_way_to(id).map(|()| id),
+        None => survivor.continue_alone(&runtime, (config, cluster), replacement),
+    };
     let id = id.map_err(|error| failed(&error))?;
     if !all_closed(CLOSE_TIMEOUT) {
         return Err(failed(&"the store did not close in time"));
     }
     std::fs::remove_file(&marker).map_err(|error| failed(&error))?;
-    tracing::warn!(%id, "This node is now the only member of a new cluster, and serves clients");
+    if successor.is_some() {
+        tracing::warn!(%id, "The promotion of this node is given up: another new cluster serves");
+    } else {
+        tracing::warn!(%id, "This node is now the only member of a new cluster, and serves clients");
+    }
     Ok(())
 }
 
@@ -243,6 +261,37 @@ impl Survivor {
             groups: &self.groups,
         };
         force.ask_nodes(runtime, config, known, beginning)
+    }
+
+    /// Returns a cluster that serves, and has begun since this node decided on `replacement`.
+    fn find_successor(
+        &self,
+        runtime: &Runtime,
+        cluster: &ClusterOptions,
+        replacement: &Replacement,
+    ) -> Result<Option<ClusterId>, String> {
+        let own = self.storage.cluster_id();
+        let own = own.map_err(|error| error.to_string())?;
+        let lineage = self.storage.lineage().map_err(|error| error.to_string())?;
+        let older = [
+            own.as_slice(),
+            lineage.predecessors(),
+            lineage.replaced(&cluster.name),
+            &replacement.clusters,
+        ]
+        .concat();
+        let mut addresses = &self.addresses() | &replacement.addresses;
+        addresses.extend(configured_addresses(cluster));
+        let survey = survey(runtime, cluster, addresses)?;
+        Ok(survey.serving().find(|id| !older.contains(id)))
+    }
+
+    /// Records that the cluster `successor` has replaced the data of this node.
+    fn give_way_to(self, successor: ClusterId) -> Result<(), String> {
+        let recorded = self.storage.set_successor(Successor::Cluster(successor));
+        recorded.map_err(|error| error.to_string())?;
+        self.storage.close();
+        Ok(())
     }
 
     /// Begins a new cluster with the data of this node, whose region serves from then on.
