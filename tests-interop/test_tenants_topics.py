@@ -198,6 +198,18 @@ def test_a_device_is_one_in_all_regions_of_its_tenant(world: World) -> None:
     assert sorted(one["region"] for one in ferries) == ["hoster", "otter:oulu", "otters:oulu"]
 
 
+def test_a_binding_of_a_whole_user_name_reserves_the_ids_of_its_short_name(world: World) -> None:
+    tenant, other, provider = world.fleets
+    for owner in tenant, provider:
+        rule = {"effect": "bind", "users": [tenant.user("ann")], "clients": ["%u-*"]}
+        owner.api.done("PUT", "access-rules/of-ann", rule)
+        with Client(world.node, tenant.user("van"), "ann-phone") as refused:
+            assert refused.code == NOT_AUTHORIZED
+        with Client(world.node, other.user("van"), "ann-phone") as stranger:
+            assert stranger.code == 0
+        owner.api.done("DELETE", "access-rules/of-ann")
+
+
 def test_the_rules_and_the_suspension_of_a_tenant_stop_only_its_own_clients(world: World) -> None:
     tenant, other, provider = world.fleets
     regions = {"regions": [tenant.region, f"{tenant.name}:oulu"]}

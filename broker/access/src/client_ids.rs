@@ -26,9 +26,13 @@ impl Binding {
             // Without `%u`, all users give the same pattern.
             let count = if client_id.has_user() { usize::MAX } else { 1 };
             let users = users.iter().flatten().take(count);
-            users
-                .map(|user| client_id.with_user(user))
-                .collect::<Vec<_>>()
+            let of_user = |user| {
+                [
+                    Some(client_id.with_user(user)),
+                    client_id.in_tenant_of(user),
+                ]
+            };
+            users.flat_map(of_user).flatten().collect::<Vec<_>>()
         };
         let reserved = client_ids.iter().flat_map(of_all_users).collect();
         Binding {

@@ -126,6 +126,22 @@ pub struct RuleText {
     pub subscribe: Vec<String>,
 }
 
+impl RuleText {
+    /// Says why a forbidden filter forbids nothing, if the rule has such a filter.
+    #[must_use]
+    pub fn idle_denial(&self) -> Option<String> {
+        let prefixes = ["$protobuf/", "$geo/"];
+        let is_idle = |filter: &&String| prefixes.iter().any(|it| filter.starts_with(it));
+        let idle = self.subscribe.iter().find(is_idle);
+        idle.filter(|_| self.effect == RuleEffect::Deny).map(|filter| {
+            format!(
+                "`{filter}` forbids nothing, because such subscriptions are checked by the topics \
+                 that they select: forbid those, such as geo/+/+/position"
+            )
+        })
+    }
+}
+
 /// The effect of a rule.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -264,7 +280,12 @@ impl AccessRules {
     /// # Errors
     /// Says what is wrong, and where.
     pub fn parse(content: &str) -> Result<Self, String> {
-        Self::from_list("rule", &read_rules(content)?)
+        let list = read_rules(content)?;
+        // A refusal would stop a node whose file has such a rule.
+        for idle in list.iter().filter_map(RuleText::idle_denial) {
+            tracing::warn!("In the access file, {idle}");
+        }
+        Self::from_list("rule", &list)
     }
 
     /// Checks the rules of an access file. Error messages begin with `key`.

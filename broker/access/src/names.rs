@@ -95,6 +95,26 @@ impl NamePattern {
         NamePattern { pieces }
     }
 
+    /// The whole client ids for `user`, if that ends with `@TENANT`. In a tenant, `%u` is the name
+    /// without that end, and a whole id begins with `TENANT:`.
+    pub(super) fn in_tenant_of(&self, user: &NamePattern) -> Option<NamePattern> {
+        if !self.has_user() {
+            return None;
+        }
+        let mut short = user.clone();
+        let PlaceholderSegment::Text(end) = short.pieces.last_mut()?.last_mut()? else {
+            return None;
+        };
+        let at = end.rfind('@')?;
+        let prefix = format!("{}:", &end[at + 1..]);
+        end.truncate(at);
+        let mut ids = self.with_user(&short);
+        if !self.start().starts_with(&prefix) {
+            ids.pieces[0].insert(0, PlaceholderSegment::Text(prefix));
+        }
+        Some(ids)
+    }
+
     /// Whether `name` matches the pattern, with the placeholders filled in for `client`.
     pub(super) fn matches(&self, name: &str, client: RuleClient<'_>) -> bool {
         let Some((first, others)) = self.pieces.split_first() else {

@@ -94,6 +94,9 @@ impl AccessRuleBody {
             );
             return Err(HttpProblem::invalid(field, detail));
         }
+        if let Some(idle) = text.idle_denial() {
+            return Err(HttpProblem::invalid(field, idle));
+        }
         let rule = ClusterRule::new(&text).map_err(|error| HttpProblem::invalid(field, error))?;
         Ok(Arc::new(PlannedRule::of(&rule)))
     }
