@@ -264,11 +264,25 @@ def test_files_are_imported_and_a_mistake_changes_nothing(node: Node) -> None:
     good = {"name": "new", "password_hash": foreign_hash("x")}
     for body, field in [({"users": [good, good]}, "/users/1/name"),
                         ({"users": [good | {"password_hash": "x"}]}, "/users/0/password_hash"),
-                        ({"users": [good], "rules": [{"publish": ["a/#/b"]}]}, "/rules/0")]:
+                        ({"users": [good], "rules": [{"publish": ["a/#/b"]}]}, "/rules/0"),
+                        ({"rules": [{"effect": "deny", "subscribe": ["$geo/#"]}]}, "/rules/0")]:
         assert api(node, "POST", "accounts", body, ADMIN, 422)["field"] == field
     api(node, "POST", "accounts", {"users": [good | {"name": "old"}]}, ADMIN, 409)
     assert api(node, "POST", "accounts?dry_run=true", {"users": [good]}, ADMIN)["users"]["added"]
     api(node, "GET", "users/new", token=ADMIN, status=404)
+
+
+def test_the_sessions_of_a_removed_user_do_not_return_with_its_hash(node: Node) -> None:
+    meridian(node, "user", "add", "back", "--role", "viewer", "--file", "back.toml",
+             typed="always the same\n")
+    meridian(node, "user", "import", "back.toml", token=ADMIN)
+    former = session(node, "back", "always the same")
+    meridian(node, "user", "import", "back.toml", token=ADMIN)
+    assert status_of(node, "devices", former) == 200
+    api(node, "DELETE", "users/back", token=ADMIN, status=204)
+    meridian(node, "user", "import", "back.toml", token=ADMIN)
+    assert status_of(node, "devices", session(node, "back", "always the same")) == 200
+    assert status_of(node, "devices", former) == 401
 
 
 def test_a_foreign_hash_is_replaced_while_its_user_stays_connected(node: Node) -> None:

@@ -20,6 +20,7 @@ from tenant_fleet import (
     provider_of_node,
     sign_in,
 )
+from tenant_streams import Stream
 
 MANUAL = Path(__file__).resolve().parent.parent / "docs/operating/tenants.md"
 OWN = ("acme", "acme-south")
@@ -78,10 +79,15 @@ def test_the_customer_keeps_its_devices_fences_history_users_and_sessions(tmp_pa
         before = seen_by(dispatcher)
         assert all("acme" in text and "rival" not in text for text in before.values()), before
 
+        stream = Stream(dispatcher, "positions/stream?bbox=24,59,26,61", "Connection: close\r\n")
+        assert stream.status == 200
+
         follow_the_manual(provider)
 
         assert dispatcher.get("session")["tenant"] == "acme"
         assert seen_by(dispatcher) == before
+        # The stream would still show what only users of the provider may see.
+        until(lambda: stream.socket.fileno() < 0)
         node.stop()
         node.start()
         admin = sign_in(node, "admin@acme")

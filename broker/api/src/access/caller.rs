@@ -168,7 +168,10 @@ impl CallerProof {
             runtime::sleep(REAUTHENTICATION_INTERVAL).await;
             let caller = self.caller(&api).await;
             let is_same = caller.is_ok_and(|caller| {
-                caller.role == first.role && caller.scope.regions() == first.scope.regions()
+                let tenants = [&caller, &first].map(|it| it.scope.tenant().map(|it| &it.name));
+                caller.role == first.role
+                    && caller.scope.regions() == first.scope.regions()
+                    && tenants[0] == tenants[1]
             });
             if !is_same || !self.client.has_valid_certificate() {
                 return;

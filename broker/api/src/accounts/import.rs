@@ -188,7 +188,8 @@ impl CheckedImport {
             let detail = format!("user {name} belongs to the tenant {owner}: leave the user out");
             return Err(HttpProblem::conflict(detail).at("/users"));
         }
-        let mut user = wanted.after(former).ok_or_else(|| {
+        let is_in_file = access.api.node.broker.auth.is_in_file(name);
+        let mut user = wanted.after(former, is_in_file).ok_or_else(|| {
             HttpProblem::conflict(format!(
                 "user {name} was removed meanwhile: give it a password"
             ))

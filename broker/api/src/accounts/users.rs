@@ -92,18 +92,26 @@ pub(super) struct WantedUser {
 }
 
 impl WantedUser {
-    /// The user after the change; `None` if a new one would have no password.
-    pub(super) fn after(&self, former: Option<&ClusterUser>) -> Option<ClusterUser> {
+    /// The user after the change; `None` if a new one would have no password. A user that
+    /// `is_in_file` keeps its sessions when it moves to the cluster with the same hash.
+    pub(super) fn after(
+        &self,
+        former: Option<&ClusterUser>,
+        is_in_file: bool,
+    ) -> Option<ClusterUser> {
         let hash = self.hash.as_ref().or(former.map(|former| &former.hash))?;
+        let kept_grant = || former.and_then(|former| former.grant.clone());
+        let grant = self.grant.clone().unwrap_or_else(kept_grant);
+        // The sessions of the API that have ended must not return with an imported hash.
+        let needs_id = password::is_foreign(hash) || grant.is_some() && !is_in_file;
         let password_id = match former {
             Some(former) if former.hash == *hash => former.password_id.clone(),
-            _ => password::is_foreign(hash).then(|| URL_SAFE_NO_PAD.encode(random::<16>()).into()),
+            _ => needs_id.then(|| URL_SAFE_NO_PAD.encode(random::<16>()).into()),
         };
-        let kept_grant = || former.and_then(|former| former.grant.clone());
         Some(ClusterUser {
             hash: Arc::clone(hash),
             password_id,
-            grant: self.grant.clone().unwrap_or_else(kept_grant),
+            grant,
             tenant: former.and_then(|former| former.tenant.clone()),
         })
     }
@@ -358,7 +366,8 @@ pub(crate) async fn put(
         let (node, name) = (&access.api.node, access.user_name(&name));
         fields::check_name(&name, "name")?;
         let former = access.accounts().user(&name);
-        let mut user = wanted.after(former.as_ref()).ok_or_else(|| {
+        let is_in_file = node.broker.auth.is_in_file(&name);
+        let mut user = wanted.after(former.as_ref(), is_in_file).ok_or_else(|| {
             let detail = format!("is required, because the cluster has no user {name} yet");
             HttpProblem::invalid("/password", detail)
         })?;
