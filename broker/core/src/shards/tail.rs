@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kept::{KeptEvents, NewEvent};
+use kept::{CopiedEvents, KeptEvents, NewEvent};
 use meridian_proto::NodeId;
 use meridian_shard::{Effect, Offset, log};
 use parking_lot::Mutex;
@@ -170,11 +170,26 @@ impl EventTail {
     /// them.
     #[must_use]
     pub fn read(&self, from: Offset, max: usize) -> Option<Vec<(Offset, Arc<log::Event>)>> {
+        self.read_with(from, |kept, skip| kept.copy(skip, max))
+    }
+
+    /// Like [`EventTail::read`], but returns only the alerts, the corrections, and the last of the
+    /// events. The positions between them are not decoded.
+    #[must_use]
+    pub fn read_alerts(&self, from: Offset, max: usize) -> Option<Vec<(Offset, Arc<log::Event>)>> {
+        self.read_with(from, |kept, skip| kept.copy_alerts(skip, max))
+    }
+
+    fn read_with(
+        &self,
+        from: Offset,
+        copy: impl FnOnce(&mut KeptEvents, usize) -> CopiedEvents,
+    ) -> Option<Vec<(Offset, Arc<log::Event>)>> {
         let copied = {
             let kept = &mut self.events.lock().kept;
             let first = kept.first().unwrap_or_else(|| self.head());
             let skip = usize::try_from(from.0.checked_sub(first.0)?).ok()?;
-            kept.copy(skip, max)
+            copy(kept, skip)
         };
         Some(copied.decode())
     }

@@ -105,8 +105,8 @@ impl ShardSearch {
             let Some((offset, last)) = events.last() else {
                 break;
             };
+            self.unstored += offset.next().0 - next.0;
             (*next, self.read_ms) = (offset.next(), last.at_ms);
-            self.unstored += events.len() as u64;
             for (offset, event) in &events {
                 let alert = new_alert(event).filter(|alert| is_critical(node, alert));
                 (self.found).extend(alert.map(|alert| (*offset, alert.clone())));
@@ -181,12 +181,13 @@ async fn first_unsearched(node: &Node, shard: &Shard) -> std::io::Result<Offset>
     found.await.map_err(std::io::Error::other)
 }
 
+/// Returns the next events. Those without an alert may be missing, except for the last one.
 async fn read_events(
     node: &Arc<Node>,
     shard: &Shard,
     from: Offset,
 ) -> std::io::Result<Vec<(Offset, Arc<log::Event>)>> {
-    if let Some(events) = shard.tail.read(from, READ_MAX) {
+    if let Some(events) = shard.tail.read_alerts(from, READ_MAX) {
         return Ok(events);
     }
     let (node, name) = (Arc::clone(node), shard.name.clone());

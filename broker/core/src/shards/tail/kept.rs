@@ -28,7 +28,9 @@ struct KeptEvent {
     /// The number of bytes that the ring has got before its record.
     record_at: u64,
     /// The length of its record in the ring; 0 without one.
-    record_bytes: usize,
+    record_bytes: u32,
+    /// Whether it is an alert or a correction.
+    is_alert: bool,
     /// If this is set, the record does not count.
     decoded: Option<Arc<log::Event>>,
 }
@@ -41,7 +43,11 @@ impl KeptEvent {
             log::event::Body::Returned(queued) => queued.encoded_len(),
             _ => 400,
         });
-        EVENT_HEAD_BYTES + self.record_bytes + decoded_bytes
+        EVENT_HEAD_BYTES + self.record_bytes() + decoded_bytes
+    }
+
+    fn record_bytes(&self) -> usize {
+        self.record_bytes as usize
     }
 }
 
@@ -74,7 +80,11 @@ impl KeptEvents {
         let kept = KeptEvent {
             offset,
             record_at: self.ring_start + self.ring.len() as u64,
-            record_bytes: record.map_or(0, <[u8]>::len),
+            record_bytes: record.map_or(0, |record| record.len() as u32),
+            is_alert: matches!(
+                event.body,
+                Some(log::event::Body::Alert(_) | log::event::Body::Correction(_))
+            ),
             decoded: record.is_none().then(|| Arc::clone(event)),
         };
         self.ring.extend(record.unwrap_or_default());
@@ -98,8 +108,8 @@ impl KeptEvents {
     fn drop_first(&mut self) {
         let first = self.events.pop_front().expect("only events have bytes");
         self.bytes -= first.bytes();
-        self.ring.drain(..first.record_bytes);
-        self.ring_start += first.record_bytes as u64;
+        self.ring.drain(..first.record_bytes());
+        self.ring_start += u64::from(first.record_bytes);
         if self.ring.len() < self.ring.capacity() / 4 {
             self.ring.shrink_to(2 * self.ring.len());
         }
@@ -126,7 +136,7 @@ impl KeptEvents {
         let start = events
             .first()
             .map_or(0, |it| it.record_at - self.ring_start) as usize;
-        let end = start + events.iter().map(|it| it.record_bytes).sum::<usize>();
+        let end = start + events.iter().map(KeptEvent::record_bytes).sum::<usize>();
         let (front, back) = self.ring.as_slices();
         let in_front = |at: usize| at.min(front.len());
         let in_back = |at: usize| at.saturating_sub(front.len());
@@ -137,9 +147,24 @@ impl KeptEvents {
         let records = parts.concat();
         CopiedEvents { events, records }
     }
+
+    /// Like [`KeptEvents::copy`], but only the alerts, the corrections and the last of the events.
+    pub(super) fn copy_alerts(&mut self, skip: usize, max: usize) -> CopiedEvents {
+        let end = skip.saturating_add(max).min(self.events.len());
+        let mut copied = CopiedEvents::default();
+        for at in skip..end {
+            if self.events[at].is_alert || at + 1 == end {
+                let one = self.copy(at, 1);
+                copied.events.extend(one.events);
+                copied.records.extend(one.records);
+            }
+        }
+        copied
+    }
 }
 
 /// The result of [`KeptEvents::copy`].
+#[derive(Default)]
 pub(super) struct CopiedEvents {
     events: Vec<KeptEvent>,
     records: Vec<u8>,
@@ -150,7 +175,7 @@ impl CopiedEvents {
         let mut rest = &self.records[..];
         let decode = |kept: KeptEvent| {
             let record;
-            (record, rest) = rest.split_at(kept.record_bytes);
+            (record, rest) = rest.split_at(kept.record_bytes());
             let event = kept.decoded.unwrap_or_else(|| {
                 Arc::new(log::Event::decode(record).expect("`apply` has encoded the record"))
             });
@@ -200,6 +225,27 @@ mod tests {
         }
         kept.drop_below(Offset(3000));
         assert_eq!((kept.bytes(), kept.ring.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_reader_of_alerts_gets_those_and_the_last_event_of_its_range() {
+        let mut kept = KeptEvents::default();
+        for offset in 0..10 {
+            let body = match offset {
+                1 | 5 => log::event::Body::Alert(Default::default()),
+                3 => log::event::Body::Correction(Default::default()),
+                _ => log::event::Body::Message(log::Message::default()),
+            };
+            let (at_ms, body) = (offset as i64, Some(body));
+            push(&mut kept, offset, &Arc::new(log::Event { at_ms, body }));
+        }
+        let mut times = |skip, max| {
+            let events = kept.copy_alerts(skip, max).decode();
+            Vec::from_iter(events.iter().map(|(_, event)| event.at_ms))
+        };
+        assert_eq!(times(0, 100), [1, 3, 5, 9]);
+        assert_eq!(times(2, 4), [3, 5]);
+        assert!(times(10, 4).is_empty());
     }
 
     #[test]
