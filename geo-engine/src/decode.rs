@@ -171,16 +171,7 @@ pub fn decode_mapped(
     if items.len() > FIXES_MAX {
         return Err(DecodeError::TooMany { found: items.len() });
     }
-    Ok(items.iter().map(|item| mapped(&item.fix)).collect())
-}
-
-/// Trackers have courses below 360; ships that do not know theirs have 360.
-fn mapped(item: &Map<String, Value>) -> Result<Fix, FixError> {
-    let fix = plain(item)?;
-    let course_deg = fix
-        .course_deg
-        .filter(|course| *course != UNAVAILABLE_COURSE_DEG);
-    Ok(Fix { course_deg, ..fix })
+    Ok(items.iter().map(|item| plain(&item.fix)).collect())
 }
 
 /// Applies the rules of the JSON encoding to a fix from another encoding. An optional field with an

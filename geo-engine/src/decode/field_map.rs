@@ -1,11 +1,12 @@
 //! Payloads of other formats: the place and the unit of each field.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
 use super::fields::number_of;
-use super::{DecodeError, parse_json};
+use super::{DecodeError, UNAVAILABLE_COURSE_DEG, parse_json};
 
 /// Meridian's fields that can be mapped.
 const FIELDS: [&str; 12] = [
@@ -26,6 +27,8 @@ const FIELDS: [&str; 12] = [
 const LIST: &str = "list";
 /// Key for the place of the device's name, if the topic does not name the device.
 const DEVICE: &str = "device";
+/// Longest name of a device. A feed compares it for each fix of a list.
+const DEVICE_BYTES_MAX: usize = 256;
 /// In place of a pointer to the time: messages have none, and count with their arrival.
 const RECEIVED: &str = "received";
 /// Units, with their factors to Meridian's units.
@@ -71,7 +74,7 @@ pub struct FieldMap {
 #[derive(Debug, Clone, PartialEq)]
 pub struct MappedFix {
     /// The name of the device, if the payload has it.
-    pub device: Option<String>,
+    pub device: Option<Arc<str>>,
     /// The fields.
     pub fix: Map<String, Value>,
 }
@@ -181,23 +184,24 @@ impl FieldMap {
                 Some(Value::Array(list)) => list.iter().collect(),
                 _ => vec![item],
             };
-            list.into_iter().map(move |fix| (item, fix))
-        });
-        let fix = |(around, item): (&Value, &Value)| MappedFix {
             // A list is mostly about one device, which is named beside it.
-            device: self.device_of(item).or_else(|| self.device_of(around)),
+            let around = self.device_of(item);
+            list.into_iter().map(move |fix| (around.clone(), fix))
+        });
+        let fix = |(around, item): (Option<Arc<str>>, &Value)| MappedFix {
+            device: (self.device_of(item).or(around)).filter(|name| name.len() <= DEVICE_BYTES_MAX),
             fix: self.fields(item, received_ms),
         };
         Ok(listed.map(fix).collect())
     }
 
-    fn device_of(&self, item: &Value) -> Option<String> {
+    fn device_of(&self, item: &Value) -> Option<Arc<str>> {
         let name = match self.device.as_ref()?.value(item)? {
             Value::String(text) => text.trim().to_owned(),
             Value::Number(number) => number.to_string(),
             _ => return None,
         };
-        Some(name).filter(|name| !is_unknown(name))
+        (!is_unknown(&name)).then(|| name.into())
     }
 
     fn fields(&self, item: &Value, received_ms: i64) -> Map<String, Value> {
@@ -213,7 +217,9 @@ impl FieldMap {
                 Some(number) if !stays => place.convert(number)?,
                 _ => value,
             };
-            Some((name.clone(), value))
+            // Trackers have courses below 360; ships that do not know theirs have 360.
+            let is_unknown = name == "course_deg" && value.as_f64() == Some(UNAVAILABLE_COURSE_DEG);
+            (!is_unknown).then(|| (name.clone(), value))
         };
         let mut fields: Map<String, Value> = self.places.iter().filter_map(field).collect();
         if self.lacks_time && !fields.is_empty() {

@@ -82,6 +82,7 @@ fn a_message_about_several_devices_is_a_report_of_each() {
         [geo.payloads.ships.fields]
         device = "/mmsi"
         ts = "/rxuxtime"
+        course_deg = "/course"
         lat = "/lat"
         lon = "/lon"
         [geo.payloads.traccar]

@@ -4,6 +4,7 @@
 //! `message of a feed ─► **feed** ─► a report of each device ─► as if the device had published it`
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_geo_engine::{FieldMap, MappedFix};
@@ -76,7 +77,7 @@ fn by_device(fields: &FieldMap, message: &RoutedMessage) -> Vec<(Option<String>,
         let whole = (!payload.is_empty()).then(|| (None, payload.clone()));
         return whole.into_iter().collect();
     };
-    let mut by_device: BTreeMap<Option<String>, Vec<Value>> = BTreeMap::new();
+    let mut by_device: BTreeMap<Option<Arc<str>>, Vec<Value>> = BTreeMap::new();
     for MappedFix { device, fix } in fixes {
         let says = |field: &&str| fix.get(*field).is_some_and(|value| !value.is_null());
         if STATEMENTS.iter().any(says) {
@@ -89,6 +90,11 @@ fn by_device(fields: &FieldMap, message: &RoutedMessage) -> Vec<(Option<String>,
     };
     let reports = by_device.into_iter();
     reports
-        .map(|(device, fixes)| (device, Bytes::from(payload(fixes).to_string())))
+        .map(|(device, fixes)| {
+            (
+                device.as_deref().map(str::to_owned),
+                Bytes::from(payload(fixes).to_string()),
+            )
+        })
         .collect()
 }

@@ -90,7 +90,9 @@ fn the_payload_names_the_device_also_for_a_list() {
         let fields = map(fields).expect("a mapping");
         let fixes = fields.fixes(payload.to_string().as_bytes(), RECEIVED_MS);
         let fixes = fixes.expect("a payload").into_iter();
-        fixes.map(|fix| fix.device).collect::<Vec<_>>()
+        fixes
+            .map(|fix| fix.device.as_deref().map(str::to_owned))
+            .collect::<Vec<_>>()
     };
     let named = |names: &[&str]| {
         let names = names.iter().map(|name| Some((*name).to_owned()));
@@ -107,6 +109,8 @@ fn the_payload_names_the_device_also_for_a_list() {
     let listed = [("list", "/reports"), ais[0], ais[1], ais[2]];
     let reports = json!({ "mmsi": "a", "reports": [{ "lat": 1 }, { "lat": 2, "mmsi": "b" }] });
     assert_eq!(devices(&listed, reports), named(&["a", "b"]));
+    let reports = json!({ "mmsi": "a".repeat(257), "reports": [0, { "mmsi": "b" }] });
+    assert_eq!(devices(&listed, reports), [None, Some("b".to_owned())]);
 }
 
 #[test]
