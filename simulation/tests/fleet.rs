@@ -261,6 +261,26 @@ fn the_overload_of_a_follower_does_not_count_as_silence_of_a_lost_device() {
     }
 }
 
+#[test]
+fn the_overload_of_a_node_still_counts_when_that_node_has_failed() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = Fleet::start(&sim, 1000, &THREE_NODES[1..2], SECOND);
+    let van = fleet.add_device(THREE_NODES[0]);
+    fleet.slow_disks(THREE_NODES, 900 * MS);
+    fleet.run(4 * SECOND);
+    van.cut();
+    fleet.run(16 * SECOND);
+    fleet.environment.cluster.crash(THREE_NODES[1]);
+    fleet.slow_disks(THREE_NODES, 0);
+    let is_offline = || fleet.offline().contains(&"van".to_owned());
+    fleet.run(5 * SECOND);
+    assert!(!is_offline(), "it may be on its way back");
+    fleet.run(9 * SECOND);
+    assert!(is_offline());
+    fleet.environment.cluster.end();
+}
+
 /// Overloads the cluster through `node`. Then the trackers park, and all logs stand still for
 /// `stall`. Returns 6 s later.
 fn stall_during_overload(sim: &Arc<Sim>, node: u64, stall: Nanos) -> Fleet {

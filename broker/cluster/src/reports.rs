@@ -8,6 +8,7 @@ use meridian_base::runtime;
 use meridian_core::agreed::Agreed;
 use meridian_core::delivery::Dispatch;
 use meridian_core::references::References;
+use meridian_core::shards::ReportedDelays;
 use meridian_proto::cluster::v1;
 use tokio::sync::watch;
 
@@ -31,6 +32,7 @@ pub async fn run(
     let (groups, vitals) = (&links.groups, &links.vitals);
     let (mut space, mut changed) = (vitals.space().watch(), vitals.watch());
     let mut last_report: Option<(Instant, v1::Vitals)> = None;
+    let mut delays = ReportedDelays::default();
     while !*stop.borrow() {
         space.mark_unchanged();
         changed.mark_unchanged();
@@ -39,7 +41,8 @@ pub async fn run(
         let one_way_links = links.half.one_way().len();
         let (settings, interest) = (agreed.fingerprint(), dispatch.interest());
         let delay_ms = (groups.shards).own_absence_delay_ms(&agreed.settings().shards);
-        (groups.shards).set_absence_delay(delay_ms.max(vitals.absence_delay_ms()));
+        let others_ms = delays.longest_ms(vitals.absence_delays_ms(), &agreed.settings().shards);
+        (groups.shards).set_absence_delay(delay_ms.max(others_ms));
         let own = vitals.own(settings, one_way_links, interest, delay_ms);
         let state = |it: &v1::Vitals| (it.disk, it.slow, it.starting, it.stopping);
         let differs = |last: &v1::Vitals| state(last) != state(&own);

@@ -182,10 +182,14 @@ impl Vitals {
         stopping.map(|(node, _)| node).collect()
     }
 
-    /// The longest delay of the alerts for silent devices that another node has asked for.
-    pub(super) fn absence_delay_ms(&self) -> u32 {
-        let reports = self.reports().into_values();
-        reports.fold(0, |longest, report| longest.max(report.absence_delay_ms))
+    /// The delays of the alerts for silent devices that the other nodes have asked for, without
+    /// those of nodes that have just started.
+    pub(super) fn absence_delays_ms(&self) -> BTreeMap<NodeId, u32> {
+        let reports = self.reports().into_iter();
+        let asking = reports.filter(|(_, it)| !it.starting || it.absence_delay_ms > 0);
+        asking
+            .map(|(node, it)| (node, it.absence_delay_ms))
+            .collect()
     }
 
     /// Whether this node's disk is slow compared with the others'.

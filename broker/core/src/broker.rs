@@ -30,6 +30,7 @@ use crate::areas::Areas;
 use crate::command_receipts::CommandReceipts;
 use crate::decision::{Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide};
 use crate::delivery::{Dispatch, Following};
+use crate::goodbyes::Goodbyes;
 use crate::limits::LimitsConfig;
 use crate::references::References;
 use crate::router::{RoutedMessage, ShardIndex, text};
@@ -64,6 +65,8 @@ pub struct Broker {
     pub areas: Arc<Areas>,
     /// The fixes of devices.
     pub tracking: Arc<Tracking>,
+    /// Reports of devices that have sent DISCONNECT.
+    pub goodbyes: Goodbyes,
     /// Watches the sockets of devices while the node ticks.
     pub tick_poller: TickPoller,
     /// The nodes that clients may use instead of this one.

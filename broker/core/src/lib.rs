@@ -17,6 +17,7 @@ pub mod dead_letters;
 pub mod decision;
 pub mod delivery;
 pub mod geo;
+pub mod goodbyes;
 pub mod history;
 pub mod limits;
 mod offset;

@@ -8,7 +8,7 @@ use meridian_mqtt::reason::ReasonCode;
 use serde_json::{Value, json};
 
 use crate::support::Broker;
-use crate::support::client::{Client, Login, publication};
+use crate::support::client::{Client, Login, WAIT, publication};
 
 fn now_s() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -218,6 +218,55 @@ fn a_tracker_that_says_goodbye_is_not_offline() {
         .filter_map(|of| of["device"].as_str())
         .collect();
     assert_eq!(devices, ["lost"]);
+}
+
+#[test]
+fn a_tracker_that_says_goodbye_just_before_a_restart_is_not_offline() {
+    let mut broker = Broker::start("[geo]\noffline_grace = \"1s\"\n");
+    let fix = json!({"ts": now_s(), "lat": 60.17, "lon": 24.94});
+    let [mut sleeper, lost] = ["sleeper", "lost"].map(|device| {
+        let mut tracker = client(&broker, device);
+        send(&mut tracker, device, &fix);
+        tracker
+    });
+    let goodbye = Packet::Disconnect(Disconnect::new(ReasonCode::Success));
+    sleeper.send_packet(&goodbye).expect("sent");
+    assert!(sleeper.wait_for_disconnect(WAIT).is_some());
+    // The stop would wait for open sockets.
+    drop((sleeper, lost));
+    broker.terminate();
+    assert!(broker.wait_until_stopped().success());
+    broker.restart();
+    broker.wait_until_ready();
+    assert_eq!(offline_with(&broker, "lost"), ["lost"]);
+}
+
+#[test]
+fn a_tracker_that_returns_without_a_place_is_not_offline() {
+    // The grace outlasts a slow reconnect.
+    let broker = Broker::start("[geo]\noffline_grace = \"3s\"\n");
+    let fix = json!({"ts": now_s() - 10, "lat": 60.17, "lon": 24.94});
+    let [_former, lost] = ["garage", "lost"].map(|device| {
+        let mut tracker = client(&broker, device);
+        send(&mut tracker, device, &fix);
+        tracker
+    });
+    let mut again = client(&broker, "garage");
+    let placeless = json!({"ts": now_s(), "lat": null, "lon": null});
+    send(&mut again, "garage", &placeless);
+    drop(lost);
+    assert_eq!(offline_with(&broker, "lost"), ["lost"]);
+}
+
+/// The devices that have gone offline until `last` has.
+fn offline_with(broker: &Broker, last: &str) -> Vec<String> {
+    let offline = || {
+        let alerts = broker.get("alerts?type=deviceOffline");
+        let alerts = alerts["data"].as_array().expect("a list").iter();
+        Vec::from_iter(alerts.map(|it| it["device"].as_str().expect("a name").to_owned()))
+    };
+    broker.until("the alert", || offline().iter().any(|it| it == last));
+    offline()
 }
 
 #[test]

@@ -215,6 +215,13 @@ impl Node {
         while self.broker.counters.connections() > 0 && runtime::now() < closed_by {
             runtime::sleep(Duration::from_millis(20)).await;
         }
+        let reported_in = half_of_the_rest().saturating_duration_since(runtime::now());
+        let reported = runtime::timeout(reported_in, self.broker.goodbyes.finish());
+        if reported.await.is_err() {
+            tracing::warn!(
+                "Stopping before the log has the DISCONNECT of all devices: those that sleep may be reported offline"
+            );
+        }
         // This node still leads the shards that have no other replica.
         let led = self.shards.iter();
         futures::future::join_all(led.map(|it| store_suppressed_fixes(&self.shards, &it.name)))

@@ -87,6 +87,8 @@ pub struct NewFixes<'a> {
     pub is_exactly_once: bool,
     /// The fixes go into the log even if they change nothing.
     pub must_log: bool,
+    /// The log lacks the connection of the publish, so it gets a command even without a fix.
+    pub has_new_carrier: bool,
     /// The wall clock, epoch milliseconds.
     pub now_ms: i64,
     /// A fix that is further in the future than this is rejected.
@@ -94,6 +96,14 @@ pub struct NewFixes<'a> {
 }
 
 impl NewFixes<'_> {
+    /// Whether the log must learn at once of a publish that changes nothing else. A later note
+    /// could come after the alert for the device's silence, or be lost with the leader.
+    fn needs_command(&self, state: &ShardState, has_news: bool) -> bool {
+        self.has_new_carrier
+            || !has_news && state.is_in_doubt(self.device)
+            || state.is_long_unheard(self.device, self.now_ms)
+    }
+
     /// The command that logs `fixes`, with the suppressed fixes before them. `moves` counts how
     /// often the device has changed its shard.
     fn command(&self, fixes: &[Fix], pending: Option<log::Suppressed>, moves: u64) -> log::Fixes {
@@ -212,8 +222,8 @@ impl Admission {
         }
         let has_news = front != before;
         // A command without fixes tells that the device is back.
-        let is_back = !has_news && state.is_in_doubt(device);
-        if parts.is_empty() && (is_back || admitted.relies_on_earlier || !heard.is_empty()) {
+        let is_back = || arrival.needs_command(state, has_news);
+        if parts.is_empty() && (admitted.relies_on_earlier || !heard.is_empty() || is_back()) {
             parts.push(FixSequence::default());
         }
         if !has_news

@@ -83,6 +83,7 @@ impl Shard {
                 resend: false,
                 is_exactly_once: false,
                 must_log: false,
+                has_new_carrier: false,
                 now_ms: START_MS + 1_000_000,
                 max_future_ms: 120_000,
             },

@@ -179,6 +179,7 @@ impl Fleet {
             resend: false,
             is_exactly_once: false,
             must_log: false,
+            has_new_carrier: false,
             now_ms: self.now_ms + i64::from(self.lag_ms),
             max_future_ms: 120_000,
         };

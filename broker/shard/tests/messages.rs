@@ -85,6 +85,7 @@ impl Shard {
             resend: false,
             is_exactly_once: false,
             must_log: false,
+            has_new_carrier: false,
             now_ms: START_MS + 1000 * after_s,
             max_future_ms: 120_000,
         };
@@ -278,6 +279,39 @@ fn a_live_device_whose_clock_loses_years_goes_on_and_stored_positions_stay_late(
             [FixVerdict::Clocked]
         );
         assert_eq!(shard.state.last_fix("t").expect("known").at, at(1_000.0));
+    }
+}
+
+#[test]
+fn the_late_loss_of_an_earlier_connection_does_not_wake_a_sleeping_device() {
+    for log_format in LOG_FORMATS {
+        let mut shard = Shard::of_format(log_format);
+        let [earlier, later] = [1, 2].map(|node| log::Carrier {
+            node,
+            boot: 1,
+            connection: 1,
+        });
+        shard.send_fix(0, fix(0, 0.0));
+        for carrier in [earlier, later] {
+            let first = log::Fixes {
+                device: "t".to_owned(),
+                region: "hel".to_owned(),
+                carrier: Some(carrier),
+                ..Default::default()
+            };
+            shard.apply(1, Body::Fixes(first));
+        }
+        for (carrier, on_purpose) in [(later, true), (earlier, false)] {
+            let left = log::DevicesLeft {
+                carrier: Some(carrier),
+                devices: vec!["t".to_owned()],
+                on_purpose,
+            };
+            shard.apply(2, Body::DevicesLeft(left));
+        }
+        let events = shard.apply(100, Body::Tick(log::Tick::default()));
+        // In format 6, all replicas must agree with those of release 0.3.
+        assert_eq!(events.len(), usize::from(log_format < 7), "{events:?}");
     }
 }
 

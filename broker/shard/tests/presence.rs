@@ -95,6 +95,7 @@ impl Shard {
             resend: false,
             is_exactly_once: false,
             must_log,
+            has_new_carrier: false,
             now_ms: START_MS + 1000 * after_s,
             max_future_ms: 1000,
         };
@@ -292,4 +293,17 @@ fn the_end_of_a_run_is_reported_in_parts() {
     assert_eq!(parts, [2, 2, 0]);
     assert_eq!(shard.state.carrying_runs().count(), 0);
     assert_eq!(shard.tick(35).len(), 4);
+}
+
+#[test]
+fn a_parked_device_that_sends_just_in_time_is_not_silent_while_the_note_of_it_waits() {
+    // A new position at the same place, and one that the device repeats.
+    for sent_s in [990, 400] {
+        let mut shard = Shard::new();
+        shard.fix(1);
+        assert_eq!(kinds(&shard.fix(400)), ["deviceStopped"]);
+        assert_eq!(shard.send(990, &[sent_s], false), []);
+        assert_eq!(shard.tick(1002), []);
+        assert_eq!(kinds(&shard.tick(1590)), ["deviceOffline"]);
+    }
 }

@@ -105,9 +105,15 @@ impl GeoEngine {
     /// `lost`, it has ended the connection itself, and only its silence can mean that it is
     /// offline. `now_ms` is the log's clock.
     pub fn leave(&mut self, device: &str, carrier: &FixConnection, lost: bool, now_ms: i64) {
+        let ends_earlier = !lost && self.infers_unseen;
         self.change_carriers(device, |presence| {
             let was_left = presence.has_left();
-            let has_changed = presence.leave(now_ms, |other| other == carrier);
+            // An earlier connection may be lost without a report yet, and the device has spoken
+            // since. One that lasts is recorded again with its next fix.
+            let place = presence.carriers().iter().position(|it| it == carrier);
+            let earlier =
+                presence.carriers()[..place.filter(|_| ends_earlier).unwrap_or(0)].to_vec();
+            let has_changed = presence.leave(now_ms, |it| it == carrier || earlier.contains(it));
             if has_changed && !lost && !was_left {
                 presence.fall_asleep();
             }
@@ -169,6 +175,16 @@ impl GeoEngine {
     pub fn is_in_doubt(&self, device: &str) -> bool {
         let tracked = self.devices.get(device).filter(|known| !known.is_aside);
         tracked.is_some_and(|tracked| tracked.device.presence.is_in_doubt())
+    }
+
+    /// Whether the recorded silence of a device has lasted for half of the time after which the
+    /// device is offline. `now_ms` is the log's clock.
+    #[must_use]
+    pub fn is_long_unheard(&self, device: &str, now_ms: i64) -> bool {
+        let tracked = self.devices.get(device).filter(|known| !known.is_aside);
+        let silence_ms = tracked.and_then(|tracked| tracked.device.presence.silence_ms(now_ms));
+        (silence_ms.zip(self.presence_rules.offline_after_silence_ms))
+            .is_some_and(|(silence_ms, allowed_ms)| silence_ms >= allowed_ms / 2)
     }
 
     /// Time of the next result of [`GeoEngine::next_absence`], unless a fix is received before.

@@ -1,7 +1,10 @@
 //! Connections that end during an overload: on an order, by a cut, or with their node.
 
+use meridian_base::runtime;
 use meridian_mqtt::packet::{PacketId, QoS};
 use meridian_mqtt::reason::ReasonCode;
+use meridian_shard::log::Tick;
+use meridian_shard::log::command::Body;
 use meridian_simulation::clients::{Client, Received, connect_packet, publish_packet};
 use meridian_simulation::layout::{Layout, THREE_NODES};
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
@@ -93,5 +96,37 @@ fn the_slow_report_of_a_lost_node_spares_the_connections_of_its_next_run() {
     let until = sim.now() + 10 * SECOND;
     let received = call(&sim, CLIENTS, async move { client.receive(until).await });
     assert!(matches!(received, Received::Nothing), "{received:?}");
+    cluster.end();
+}
+
+#[test]
+fn the_end_of_a_connection_is_recorded_although_the_queue_was_full_for_long() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = environment_with(&sim, Layout::with_region("eu"));
+    let fleet = Fleet::connect(environment, 0, THREE_NODES, SECOND);
+    let (cluster, stays) = (&fleet.environment.cluster, THREE_NODES[2]);
+    let van = fleet.add_device(stays);
+    cluster.others(stays).for_each(|node| cluster.crash(node));
+    let node = cluster.node(stays).unwrap();
+    let filler = async move {
+        let shard = node.shards.named("eu").unwrap();
+        for _ in 0..20_000 {
+            shard.submit(Body::Tick(Tick::default())).await;
+        }
+    };
+    let _filling = call(&sim, stays, async { runtime::spawn(filler) });
+    fleet.run(5 * SECOND);
+    van.cut();
+    fleet.run(40 * SECOND);
+    cluster.others(stays).for_each(|node| cluster.start(node));
+    let is_served = || THREE_NODES.iter().all(|node| cluster.node(*node).is_some());
+    assert!(wait(&sim, 20 * SECOND, is_served));
+    let is_reported = || {
+        let node = cluster.node(stays).unwrap();
+        let state = node.shards.named("eu").unwrap().replica().unwrap();
+        state.carrying_runs().next().is_none()
+    };
+    assert!(wait(&sim, 20 * SECOND, is_reported));
     cluster.end();
 }

@@ -368,6 +368,7 @@ mod tests {
             resend: false,
             is_exactly_once: false,
             must_log: false,
+            has_new_carrier: false,
             now_ms,
             max_future_ms: settings.shards.max_future_ms,
         };

@@ -5,12 +5,13 @@
 //! An overloaded node refuses connections, and reads the others late. A device is then silent
 //! without being offline. Any node may keep it waiting, so the longest delay of all nodes counts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
+use meridian_proto::NodeId;
 use meridian_shard::log;
 
 use super::Shards;
@@ -41,6 +42,28 @@ impl Overloads {
             delay += span.end - span.start;
         }
         delay.min(DELAY_MAX)
+    }
+}
+
+/// The delays of other nodes. A node that fails or starts again forgets its overloads, and the
+/// devices that it has kept waiting still need their whole time to return.
+#[derive(Debug, Default)]
+pub struct ReportedDelays {
+    last_ms: BTreeMap<NodeId, u32>,
+    /// The last delays of nodes that have stopped serving, with the time at which that was noticed.
+    orphaned_ms: Vec<(u32, Instant)>,
+}
+
+impl ReportedDelays {
+    /// Takes the delays of the nodes that serve now. Returns the longest one that counts.
+    pub fn longest_ms(&mut self, now_ms: BTreeMap<NodeId, u32>, settings: &log::Settings) -> u32 {
+        let last_ms = std::mem::replace(&mut self.last_ms, now_ms).into_iter();
+        let gone = last_ms.filter(|(node, _)| !self.last_ms.contains_key(node));
+        (self.orphaned_ms).extend(gone.map(|(_, delay_ms)| (delay_ms, runtime::now())));
+        let allowed = allowed_silence(settings);
+        (self.orphaned_ms).retain(|(delay_ms, at)| *delay_ms > 0 && runtime::since(*at) <= allowed);
+        let orphaned_ms = self.orphaned_ms.iter().map(|(delay_ms, _)| delay_ms);
+        *self.last_ms.values().chain(orphaned_ms).max().unwrap_or(&0)
     }
 }
 

@@ -67,6 +67,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use absence_delay::ReportedDelays;
 pub use backend::GroupBackend;
 use bytes::Bytes;
 use device_counts::DeviceCounts;

@@ -283,6 +283,7 @@ mod tests {
                 resend: true,
                 is_exactly_once: false,
                 must_log: false,
+                has_new_carrier: false,
                 now_ms,
                 max_future_ms: 1000,
             };

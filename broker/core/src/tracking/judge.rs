@@ -46,6 +46,8 @@ pub(super) struct PositionPayload {
     pub(super) fixes: Vec<Fix>,
     /// The statements of its parts without a position.
     pub(super) statuses: Vec<Status>,
+    /// The publish comes from the device, even if it has no usable fix.
+    is_of_device: bool,
 }
 
 impl Judgement {
@@ -170,16 +172,17 @@ impl Tracking {
             Some(part) => Some(report_of(part, &key, &shard.state.lock())),
             None => self.read(message, (&key, region)),
         };
-        let Some(PositionPayload { fixes, statuses }) = report else {
+        let Some(report) = report else {
             return Judgement::of(AdmittedFixes::default(), must_log);
         };
+        let (fixes, statuses) = (report.fixes, report.statuses);
         let hold = self.asked_hold(shard, item, &key, &fixes);
         shard.leader.load.add_fixes(region, fixes.len());
         let known = known_ids(shard, &key, &fixes);
         let mut admission = shard.admission.lock();
         // The device's new connection must be logged: when that connection ends, the device is
-        // offline. Messages without a readable fix cannot tell it, and need no entry.
-        let is_elsewhere = !fixes.is_empty()
+        // offline. Unreadable messages cannot tell it, and need no entry.
+        let is_elsewhere = (!fixes.is_empty() || report.is_of_device)
             && carrier.is_some_and(|carrier| !shard.state.lock().is_carried_by(&key, &carrier));
         // If an earlier publish of the client was refused, this one is refused on its way into the
         // log.
@@ -197,6 +200,7 @@ impl Tracking {
             resend: item.resend,
             is_exactly_once: item.once.is_some(),
             must_log: must_log || hold.is_some(),
+            has_new_carrier: is_elsewhere,
             now_ms: message.received_ms,
             max_future_ms: settings.shards.max_future_ms,
         };
@@ -263,7 +267,10 @@ impl Tracking {
             match fix {
                 Ok(fix) => report.fixes.push(fix),
                 Err(error) => {
-                    self.refuse(message, of, (&error.reason(), error.detail()));
+                    let reason = error.reason();
+                    self.refuse(message, of, (&reason, error.detail()));
+                    report.is_of_device |=
+                        error.status.is_some() || reason == RejectReason::NoFix.to_string();
                     report.statuses.extend(error.status.map(|status| *status));
                 }
             }
@@ -350,5 +357,7 @@ fn report_of(part: &FixesPart, key: &str, state: &ShardState) -> PositionPayload
             .filter_map(fix_from_log)
             .collect(),
         statuses: part.statuses.iter().map(status_from_log).collect(),
+        // Parts go into the log anyway.
+        is_of_device: part.last,
     }
 }

@@ -4,12 +4,14 @@
 //! connection, the remaining nodes report the end of all its connections.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
+use meridian_core::goodbyes::Goodbye;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::ConnectionId;
 use meridian_core::shards::{Proposal, Shard, Waiter};
@@ -26,7 +28,7 @@ const NAME_BYTES_MAX: usize = 256;
 const OFFLINE_REPORT_DELAY: Duration = Duration::from_secs(2);
 /// Time for a device to arrive in another shard, before the end of its connection is reported.
 const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limit of the attempts to report the end of a connection to one shard.
+/// Limit of the attempts to report the end of a connection to a shard that has no record of it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The devices of one connection.
@@ -122,7 +124,7 @@ impl ConnectionDevices {
         {
             let _detached = runtime::spawn(leave_later(
                 Arc::downgrade(broker),
-                (carrier, on_purpose),
+                (carrier, on_purpose.then(|| broker.goodbyes.begin())),
                 self,
             ));
         }
@@ -148,10 +150,13 @@ pub(super) fn carrier(broker: &Broker, connection: ConnectionId) -> Option<log::
 
 async fn leave_later(
     broker: Weak<Broker>,
-    (carrier, on_purpose): (log::Carrier, bool),
+    (carrier, mut goodbye): (log::Carrier, Option<Goodbye>),
     devices: ConnectionDevices,
 ) {
-    runtime::sleep(OFFLINE_REPORT_DELAY).await;
+    match &mut goodbye {
+        Some(goodbye) => _ = runtime::timeout(OFFLINE_REPORT_DELAY, goodbye.awaited()).await,
+        None => runtime::sleep(OFFLINE_REPORT_DELAY).await,
+    }
     // A node that has stopped meanwhile reports the end of all its connections when it is back.
     let Some(broker) = broker.upgrade() else {
         return;
@@ -179,41 +184,52 @@ async fn leave_later(
                 .iter()
                 .map(|(_, device)| device.to_string())
                 .collect(),
-            on_purpose,
+            on_purpose: goodbye.is_some(),
         };
         // Devices whose region has got a shard of its own meanwhile are known there.
         let noted = of_shard[0].0;
         let successor_shards = broker.shards.map().successor_shards(noted);
         for shard in std::iter::once(noted).chain(successor_shards) {
-            report(broker.shards.get(shard), &left).await;
+            report(&broker, broker.shards.get(shard), &left).await;
         }
     }
 }
 
 /// Submits `left`, also if the queue of the shard is full while its log stands still for a time.
-async fn report(shard: &Shard, left: &log::DevicesLeft) {
-    let attempt = || async {
+async fn report(broker: &Broker, shard: &Shard, left: &log::DevicesLeft) {
+    let command = || log::command::Body::DevicesLeft(left.clone());
+    let deadline = runtime::now() + REPORT_TIMEOUT;
+    while !broker.references.is_stopping.load(Ordering::Acquire) {
         let proposal = Proposal {
-            command: log::command::Body::DevicesLeft(left.clone()),
+            command: command(),
             connection: None,
             waiter: Waiter::None,
         };
-        // The clients of a shard that is down come and go, and their reports would pile up.
-        match shard.submit_with(Box::new(proposal)).await || shard.is_down() {
-            true => Ok(()),
-            false => Err(()),
+        if shard.submit_with(Box::new(proposal)).await {
+            return;
         }
-    };
-    let deadline = runtime::now() + REPORT_TIMEOUT;
-    if runtime::retry_until(deadline, OFFLINE_REPORT_DELAY, attempt)
-        .await
-        .is_err()
-    {
-        tracing::debug!(
-            shard = shard.name,
-            "Could not report the end of a connection"
-        );
+        // The clients of a shard that is down come and go, and their reports would pile up. Few of
+        // their connections are recorded, but each of those would hide all later losses.
+        if (shard.is_down() || runtime::now() >= deadline) && !is_recorded(shard, left) {
+            return tracing::debug!(
+                shard = shard.name,
+                "Could not report the end of a connection"
+            );
+        }
+        runtime::sleep(OFFLINE_REPORT_DELAY).await;
     }
+    // The queue ends with the node, so only an applied report counts.
+    if let Err(refusal) = shard.propose(command()).await {
+        tracing::debug!(shard = shard.name, %refusal, "Could not report the end of a connection");
+    }
+}
+
+/// Whether this node's replica of `shard` has the connection of `left`. False without a replica.
+fn is_recorded(shard: &Shard, left: &log::DevicesLeft) -> bool {
+    let state = shard.replica().filter(|_| !shard.is_removed());
+    state.zip(left.carrier).is_some_and(|(state, carrier)| {
+        (left.devices.iter()).any(|device| state.records_carrier(device, &carrier))
+    })
 }
 
 /// Tells for each device whether it is still in the shard to which its fixes went.

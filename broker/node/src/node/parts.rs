@@ -314,6 +314,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         connection_ids: ConnectionIds::default(),
         client_traces: Arc::clone(&cluster.clients.traces),
         command_receipts: Default::default(),
+        goodbyes: Default::default(),
         tick_poller: Default::default(),
         tenant_rates: Default::default(),
         tenant_usage: Default::default(),

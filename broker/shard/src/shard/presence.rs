@@ -75,6 +75,19 @@ impl ShardState {
         self.engine.is_in_doubt(device)
     }
 
+    /// Whether the log has nothing of a device for half of the silence after which it is offline.
+    #[must_use]
+    pub(crate) fn is_long_unheard(&self, device: &str, wall_ms: i64) -> bool {
+        let now_ms = wall_ms.saturating_sub(self.lag_ms.into());
+        self.engine.is_long_unheard(device, now_ms)
+    }
+
+    /// Whether `carrier` is recorded for a device, which may be unknown.
+    #[must_use]
+    pub fn records_carrier(&self, device: &str, carrier: &log::Carrier) -> bool {
+        self.engine.carriers(device).contains(&from_log(carrier))
+    }
+
     /// Counts a device as online, even if its fixes are refused.
     pub(super) fn mark_online(
         &mut self,

@@ -135,6 +135,7 @@ impl Journey {
             // Otherwise a review would depend on the moment at which suppressed fixes are logged.
             is_exactly_once: false,
             must_log: true,
+            has_new_carrier: false,
             now_ms: fleet.now_ms,
             max_future_ms: 120_000,
         };

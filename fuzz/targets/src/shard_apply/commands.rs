@@ -523,6 +523,7 @@ impl Leader<'_> {
             resend,
             is_exactly_once: false,
             must_log: bool::arbitrary(input)?,
+            has_new_carrier: false,
             now_ms,
             max_future_ms: 1000 * few(input, 100)? as i64,
         };
