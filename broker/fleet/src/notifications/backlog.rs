@@ -51,9 +51,15 @@ pub(super) struct RuleBacklog<const CRITICAL: bool> {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct WatchedAlert {
-    /// Time of the first attempt to send it.
+    /// Time of the first attempt to send it, or at which all recipients were failing.
     since_ms: Option<i64>,
     summary: AlertSummary,
+    /// A correction has removed it, and no later one has added it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_withdrawn: bool,
+    /// The ids that it had before corrections.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_ids: Vec<String>,
 }
 
 /// The facts from which a backlog decides.
@@ -152,12 +158,13 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
         let may_escalate = CRITICAL || !is_quiet && self.escalated.may_send(pace, now_ms);
         self.escalate(facts, if may_escalate { further_room } else { 0 });
         if is_quiet {
-            self.first.forget_attempts(is_busy);
-            self.escalated.forget_attempts(is_busy);
+            self.first.hold_attempts(is_busy);
+            self.escalated.hold_attempts(is_busy);
             return Vec::new();
         }
         let mut due = self.first.begin(false, pace, is_busy, now_ms);
-        if !due.is_empty() {
+        // The escalation is needed most while no first recipient can be reached.
+        if !due.is_empty() || self.first.is_failing() {
             for watched in &mut self.watched {
                 watched.since_ms.get_or_insert(now_ms);
             }
@@ -177,17 +184,33 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
             if alert.withdrawn_from.contains(&self.id) {
                 self.withdrawn.push_front(alert.summary.clone());
                 self.withdrawn.truncate(WITHDRAWN_MAX);
+                if let Some(watched) = self.correctable(&alert.summary) {
+                    watched.is_withdrawn = true;
+                }
             } else if let Some(at) = self.place_in_withdrawn(&alert.summary) {
-                self.withdrawn.remove(at);
+                let former = self.withdrawn.remove(at);
+                if let Some(watched) = former.and_then(|former| self.correctable(&former)) {
+                    let former = std::mem::replace(&mut watched.summary, alert.summary.clone());
+                    watched.former_ids.push(former.event_id);
+                    watched.is_withdrawn = false;
+                }
             } else {
                 new.push(alert.summary.clone());
+                self.watched.push_back(WatchedAlert {
+                    since_ms: None,
+                    summary: alert.summary.clone(),
+                    is_withdrawn: false,
+                    former_ids: Vec::new(),
+                });
             }
         }
-        self.watched.extend(new.iter().map(|summary| WatchedAlert {
-            since_ms: None,
-            summary: summary.clone(),
-        }));
         self.first.add(new);
+    }
+
+    /// The watched alert that a correction of `alert` changes. A critical one stays open.
+    fn correctable(&mut self, alert: &AlertSummary) -> Option<&mut WatchedAlert> {
+        let mut watched = self.watched.iter_mut();
+        watched.find(|watched| !CRITICAL && watched.summary.event_id == alert.event_id)
     }
 
     fn place_in_withdrawn(&self, alert: &AlertSummary) -> Option<usize> {
@@ -209,9 +232,12 @@ impl<const CRITICAL: bool> RuleBacklog<CRITICAL> {
         let count = overdue
             .count()
             .max(self.watched.len().saturating_sub(WATCHED_MAX));
-        let alerts = self.watched.drain(..count).map(|watched| watched.summary);
-        let open = alerts.filter(|alert| !(facts.is_acknowledged)(&alert.event_id));
-        self.escalated.add(open.collect());
+        let is_open = |watched: &WatchedAlert| {
+            let mut ids = watched.former_ids.iter().chain([&watched.summary.event_id]);
+            !watched.is_withdrawn && !ids.any(|id| (facts.is_acknowledged)(id))
+        };
+        let open = self.watched.drain(..count).filter(is_open);
+        (self.escalated).add(open.map(|watched| watched.summary).collect());
     }
 
     /// Records the result of a message, and returns its name for the metric.

@@ -51,6 +51,19 @@ pub(super) struct SendAttempts {
     /// The pause from `last_ms` on.
     #[serde(default)]
     pub(super) pause: RetryPause,
+    /// Quiet hours have begun since the last one. The next one follows at their end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_held: bool,
+}
+
+impl SendAttempts {
+    /// The value of `first_ms` for the next attempt, which leaves out quiet hours.
+    fn failing_since_ms(self, now_ms: i64) -> i64 {
+        match self.is_held {
+            true => self.first_ms + (now_ms - self.last_ms),
+            false => self.first_ms,
+        }
+    }
 }
 
 impl RecipientProgress {
@@ -60,7 +73,7 @@ impl RecipientProgress {
         match (self.attempts, pace) {
             (Some(of), _) => {
                 let is_critical = pace == MessagePace::AtOnce;
-                is_over(of.last_ms, of.pause.length_ms(of.count, is_critical))
+                of.is_held || is_over(of.last_ms, of.pause.length_ms(of.count, is_critical))
             }
             (None, MessagePace::AtOnce) => true,
             (None, MessagePace::Bundled { interval_ms }) => {
@@ -132,11 +145,12 @@ impl RecipientProgress {
         };
         self.attempts = Some(SendAttempts {
             count,
-            first_ms: earlier.map_or(now_ms, |of| of.first_ms),
+            first_ms: earlier.map_or(now_ms, |of| of.failing_since_ms(now_ms)),
             first_total: earlier.map_or(end, |of| of.first_total),
             last_ms: now_ms,
             last_total: end,
             pause: RetryPause::Growing,
+            is_held: false,
         });
         message
     }

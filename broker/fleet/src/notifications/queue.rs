@@ -159,10 +159,18 @@ impl RecipientQueue {
     }
 
     /// Quiet hours do not count as a time of failures.
-    pub(super) fn forget_attempts(&mut self, is_busy: &dyn Fn(&RuleRecipient) -> bool) {
+    pub(super) fn hold_attempts(&mut self, is_busy: &dyn Fn(&RuleRecipient) -> bool) {
         for progress in &mut self.recipients {
-            progress.attempts.take_if(|_| !is_busy(&progress.recipient));
+            if let Some(attempts) = &mut progress.attempts {
+                attempts.is_held |= !is_busy(&progress.recipient);
+            }
         }
+    }
+
+    /// Whether the last message to each recipient has failed.
+    pub(super) fn is_failing(&self) -> bool {
+        let is_failing = |one: &RecipientProgress| one.attempts.is_some() && one.error.is_some();
+        self.recipients.iter().all(is_failing)
     }
 
     /// Begins an attempt for each recipient that has alerts and need not wait.

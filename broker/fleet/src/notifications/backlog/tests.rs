@@ -393,3 +393,60 @@ fn a_new_critical_alert_does_not_wait_for_the_hour_of_a_refused_one() {
     scene.at(1000, 1..2);
     assert_eq!(scene.named("desk"), BTreeMap::from([(1, 1)]));
 }
+
+#[test]
+fn a_new_alert_escalates_in_time_while_the_first_recipient_is_in_a_long_pause() {
+    fn check<const CRITICAL: bool>(scene: Scene<CRITICAL>) {
+        let mut scene = scene.escalating(60);
+        (scene.unreachable, scene.pause) = ("desk", RetryPause::Asked { ms: 3_600_000 });
+        assert_eq!(scene.at(0, 0..1), "desk 1");
+        assert_eq!(scene.at(60, 0..0), "chief 1");
+        assert_eq!(scene.at(400, 1..2), "");
+        assert_eq!(scene.at(460, 0..0), "chief 1");
+    }
+    check(scene_of::<true>(&["desk"]));
+    check(scene(&["desk"]));
+}
+
+#[test]
+fn a_withdrawn_alert_escalates_only_if_it_returns_and_stays_open() {
+    for (returns, acknowledged, expected) in [
+        (false, "", ""),
+        (true, "hel-0", ""),
+        (true, "hel-2", ""),
+        (true, "", "chief 1"),
+    ] {
+        let mut scene = scene(&["desk"]).escalating(600);
+        scene.device = |_| 0;
+        assert_eq!(scene.at(0, 0..1), "desk 1");
+        let (mut withdrawal, mut again) = (scene.alert(1), scene.alert(2));
+        withdrawal.withdrawn_from = std::mem::take(&mut withdrawal.rules);
+        withdrawal.summary = scene.alert(0).summary;
+        again.summary.is_late = true;
+        let corrections = [withdrawal, again];
+        assert_eq!(
+            scene.advance(100, &corrections[..=usize::from(returns)]),
+            []
+        );
+        scene.acknowledged = vec![acknowledged];
+        assert_eq!(scene.at(600, 0..0), expected, "{returns} {acknowledged}");
+    }
+}
+
+#[test]
+fn a_refused_alert_is_given_up_in_spite_of_daily_quiet_hours() {
+    let mut scene = scene(&["desk"]);
+    scene.rule.quiet = Some(QuietHours {
+        from: "22:00".to_owned(),
+        to: "06:00".to_owned(),
+        days: Vec::new(),
+    });
+    (scene.refused, scene.pause) = (&["0"], RetryPause::Refused);
+    assert_eq!(scene.at(7 * 3600, 0..1), "desk 1");
+    assert_eq!(scene.at(10 * 3600, 1..2), "desk 2");
+    // A day of failures, and one night.
+    (11..39).for_each(|hour| drop(scene.at(hour * 3600, 0..0)));
+    assert!(scene.named("desk").is_empty());
+    (39..45).for_each(|hour| drop(scene.at(hour * 3600, 0..0)));
+    assert_eq!(scene.named("desk"), BTreeMap::from([(1, 1)]));
+}
