@@ -221,6 +221,17 @@ def test_a_new_fence_has_the_visits_of_the_past(office: Office, km: int, times: 
     assert len(entry["visits"]) == 1
 
 
+def test_a_visit_from_the_day_before_keeps_the_driver_of_its_beginning(office: Office) -> None:
+    centre = {"type": "Point", "coordinates": [70, 60]}
+    done(office.node, "PUT", "fences/night", yard() | {"id": "night", "geometry": centre})
+    office.send("overnight", way(-3, 0, lon=70)[:1] + way(8, 10, lon=70))
+    office.describe("overnight", {"driver": "Evening"})
+    office.describe(f"overnight?since={at(-1)}", {"driver": "Morning"})
+    for query, drivers in ("", ["Evening"]), ("&driver=Morning", []):
+        found = office.report("visits", f"device=overnight&fence=night{query}")["vehicles"]
+        assert [entry["driver"] for entry in found] == drivers
+
+
 def test_the_file_in_a_spanish_mail_has_semicolons_and_decimal_commas(office: Office) -> None:
     file = office.mailed("distance", "first", language="es", units="imperial")
     assert file.splitlines()[1] == f"first;{YESTERDAY};1;5;3,107"

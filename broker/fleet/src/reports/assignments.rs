@@ -2,13 +2,12 @@
 //!
 //! `descriptions ─► **assignments** ─► query ─► read`. Each row of a report belongs to one of them.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use meridian_geo_engine::device_name;
 use meridian_shard::DeviceKeys;
 use meridian_shard::vehicles::{Vehicle, Vehicles};
 
-use super::days::ReportDays;
 use super::rows::VehicleReport;
 
 /// See the module.
@@ -26,10 +25,10 @@ pub(super) struct DescribedDevice<'a> {
 }
 
 impl DescribedDevice<'_> {
-    /// The assignments that reach into the days, oldest first and still without rows. The first
-    /// one has no beginning, so that it gets the visits that began before the days.
-    pub(super) fn assignments(&self, days: &ReportDays) -> Vec<Assignment> {
-        let earlier = self.known.earlier(self.key).range(days.since_ms + 1..);
+    /// The assignments that reach into `times`, oldest first and still without rows. The first
+    /// one has no beginning.
+    pub(super) fn assignments(&self, times: &RangeInclusive<i64>) -> Vec<Assignment> {
+        let earlier = self.known.earlier(self.key).range(times.start() + 1..);
         let earlier = earlier.map(|(until_ms, then)| (*until_ms, self.described_as(then)));
         let (mut found, mut since_ms) = (Vec::new(), i64::MIN);
         for (until_ms, vehicle) in earlier.chain([(i64::MAX, self.present())]) {
@@ -37,7 +36,7 @@ impl DescribedDevice<'_> {
                 times: since_ms..until_ms,
                 vehicle,
             });
-            if until_ms > days.until_ms {
+            if until_ms > *times.end() {
                 break;
             }
             since_ms = until_ms;

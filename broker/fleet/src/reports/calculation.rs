@@ -45,6 +45,10 @@ struct Episode<'a> {
 }
 
 impl EpisodeAlert {
+    pub(super) fn has_fence_of(&self, other: &EpisodeAlert) -> bool {
+        self.fence_id == other.fence_id
+    }
+
     pub(super) fn new(alert: &Alert, beginning: AlertKind) -> Self {
         let fence = alert.fence.as_ref();
         let mut names = fence.into_iter().flat_map(|fence| [&fence.name, &fence.id]);

@@ -1,6 +1,7 @@
 //! The choices of a report, and the vehicles that they select.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::RangeInclusive;
 
 use meridian_auth::Scope;
 use meridian_geo_engine::device_name;
@@ -46,20 +47,25 @@ pub struct ListedVehicles<'a> {
 pub(super) type ChosenVehicles = BTreeMap<String, Vec<Assignment>>;
 
 impl ReportVehicles<'_> {
-    /// Selects by the names, the groups and the drivers that the devices had in the days.
+    /// Selects by the names, the groups and the drivers that the devices had in `times`.
     pub(super) async fn find(
         &self,
         node: &Node,
         scope: &Scope,
-        days: &ReportDays,
+        times: &RangeInclusive<i64>,
     ) -> Result<ChosenVehicles, QueryFailure> {
         let mut devices = Vec::new();
         let add = |key, view| devices.push((key, view));
         DeviceSelection::all(scope).for_each(node, add).await?;
-        Ok(long_work(usize::MAX, || self.choose(node, devices, days)))
+        Ok(long_work(usize::MAX, || self.choose(node, devices, times)))
     }
 
-    fn choose(&self, node: &Node, devices: KeyedDevices, days: &ReportDays) -> ChosenVehicles {
+    fn choose(
+        &self,
+        node: &Node,
+        devices: KeyedDevices,
+        times: &RangeInclusive<i64>,
+    ) -> ChosenVehicles {
         let (known, keys) = (&node.vehicles().all(), node.cluster.agreed.device_keys());
         let (mut chosen, mut present) = (ChosenVehicles::new(), BTreeMap::new());
         let (listed_keys, listed_ids) = self.keys_and_ids(keys);
@@ -77,7 +83,7 @@ impl ReportVehicles<'_> {
             if listed_keys.contains(&key) || listed_ids.contains(device_name(&key)) {
                 present.insert(key.clone(), now);
             }
-            let mut assignments = device.assignments(days);
+            let mut assignments = device.assignments(times);
             assignments.retain(|one| self.allows(&one.vehicle, &names));
             chosen.insert(key, assignments);
         }

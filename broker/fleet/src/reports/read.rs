@@ -3,7 +3,7 @@
 //! `query ─► **read** ─► calculation`. Each step covers one vehicle or one page of alerts, on a
 //! thread that may block. So the work ends soon after its caller has stopped waiting.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
@@ -28,7 +28,7 @@ use super::distances::{DaySlices, sums_by};
 use super::error::ReportError;
 use super::places::PlaceNames;
 use super::query::{ChosenVehicles, ReportQuery};
-use super::rows::{DriverRow, FleetReport, GroupRow, count_vehicles};
+use super::rows::{DriverRow, FleetReport, GroupRow};
 use super::schedule::ReportKind;
 
 /// Trips, days or alerts of one report.
@@ -63,8 +63,18 @@ async fn read_report(
         vehicles,
         fence,
     } = query;
-    let chosen = vehicles.find(node, scope, &days).await?;
-    let vehicle_count = count_vehicles(chosen.values().flatten().map(|one| &one.vehicle));
+    // These rows may begin long before the days, and have the vehicle of their beginning.
+    let has_episodes = matches!(kind, ReportKind::Visits | ReportKind::Speeding);
+    let since_ms = if has_episodes {
+        i64::MIN
+    } else {
+        days.since_ms
+    };
+    let chosen = vehicles
+        .find(node, scope, &(since_ms..=days.until_ms))
+        .await?;
+    let in_days = (chosen.values().flatten()).filter(|one| one.times.end > days.since_ms);
+    let mut ids: HashSet<_> = in_days.map(|one| one.vehicle.vehicle_id.clone()).collect();
     let fences = VisibleFences::read(node, scope);
     let places = runtime::blocking(move || PlaceNames::new(&fences)).await;
     let rules = Arc::new(RowRules {
@@ -79,15 +89,18 @@ async fn read_report(
         kind,
         rules: &rules,
     };
-    let found = match kind {
-        ReportKind::Visits | ReportKind::Speeding => reader.rows_of_alerts(chosen).await?,
-        _ => reader.rows_of_trips(chosen).await?,
+    let found = match has_episodes {
+        true => reader.rows_of_alerts(chosen).await?,
+        false => reader.rows_of_trips(chosen).await?,
     };
+    // A row may belong to a vehicle that its device had only before the days.
+    let with_rows = found.iter().filter(|one| one.vehicle.first_ms().is_some());
+    ids.extend(with_rows.map(|one| one.vehicle.vehicle_id.clone()));
     let report = FleetReport {
         vehicles: found.into_iter().map(|one| one.vehicle).collect(),
         groups: Vec::new(),
         drivers: Vec::new(),
-        vehicle_count,
+        vehicle_count: ids.len(),
         log_since: stored::complete_since_ms(node).filter(|ms| *ms > rules.days.since_ms),
         fence_name: (rules.fence.as_ref()).map(|id| rules.places.fence_name(id).to_owned()),
     };
@@ -235,8 +248,16 @@ impl ReportReader<'_> {
             loop {
                 let page = self.alert_page(source, cursor).await?;
                 for (key, alert) in page.results {
-                    if chosen.contains_key(&key) {
-                        by_key.entry(key).or_default().push(alert);
+                    let Some(own) = chosen.get(&key) else {
+                        continue;
+                    };
+                    // Only the first alert of a fence can end an episode from before the days.
+                    let is_former = own
+                        .iter()
+                        .all(|one| one.times.end <= self.rules.days.since_ms);
+                    let alerts = by_key.entry(key).or_default();
+                    if !(is_former && alerts.iter().any(|one| alert.has_fence_of(one))) {
+                        alerts.push(alert);
                         count += 1;
                     }
                 }
