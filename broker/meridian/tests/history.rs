@@ -235,6 +235,21 @@ fn a_missed_visit_reaches_a_program_that_polls_and_counts_in_its_own_region() {
 }
 
 #[test]
+fn a_page_does_not_pass_over_events_that_its_node_lacks() {
+    let broker = Broker::start(CONFIG);
+    post_fences(&broker, "");
+    Truck::new(&broker, 3).drive("hel", 0..80);
+    let page = broker.get("alerts?limit=1");
+    let cursor = page["meta"]["cursor"].as_str().unwrap();
+    assert_eq!(status(&broker, &format!("alerts?cursor={cursor}")), 200);
+    // The ends of the logs follow the order and the three parts of the last place.
+    let parts = cursor.split('.').enumerate();
+    let ahead = Vec::from_iter(parts.map(|(at, part)| if at < 4 { part } else { "100000" }));
+    let path = format!("alerts?cursor={}", ahead.join("."));
+    assert_eq!(status(&broker, &path), status(&broker, "alerts?cursor=x"));
+}
+
+#[test]
 fn a_rehearsal_lists_the_alerts_that_a_fence_would_have_given_and_changes_nothing() {
     let broker = Broker::start(CONFIG);
     let mut truck = Truck::new(&broker, 30);

@@ -41,6 +41,9 @@ pub async fn page<T: Send + 'static>(
         cursor => cursor.and_then(|cursor| StoredCursor::read(cursor, newest_first)),
     };
     if let Some(cursor) = cursor {
+        if given.is_some() {
+            cursor.wait_for_ends(node).await?;
+        }
         return stored::page(node, scope, request, cursor, pick).await;
     }
     let map = node.shards.map();

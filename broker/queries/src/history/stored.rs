@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use meridian_auth::Scope;
 use meridian_core::shards::Shard;
@@ -27,6 +28,8 @@ const CURSORS: [&str; 2] = ["after.", "before."];
 const ALERTS_MAX: usize = 50_000;
 /// A look into a track counts as so many alerts.
 const TRACK_LOOKUP_COST: usize = 25;
+/// Maximum wait for the events that the node of the first page had.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a page begins.
 #[derive(Debug, PartialEq)]
@@ -74,6 +77,25 @@ impl StoredCursor {
             }),
             ends: parts.map(|end| end.parse().ok()).collect::<Option<_>>()?,
         })
+    }
+
+    /// Waits until this node can read all events below the ends. Another node may have given the
+    /// first page, and the events that this one lacks would be on no page.
+    pub(crate) async fn wait_for_ends(&self, node: &Node) -> Result<(), HistoryQueryError> {
+        for (shard, own) in read_all(node, |shard| end_of_events(node, shard)).await? {
+            let end = self.ends.get(shard.index.at()).copied().unwrap_or(0);
+            if own.0 >= end || shard.is_down() {
+                continue;
+            }
+            let has_caught_up = node.shards.catch_up_with(shard, CATCH_UP_TIMEOUT).await;
+            if end_of_events(node, shard).await?.0 < end {
+                return Err(match has_caught_up {
+                    true => HistoryQueryError::WrongCursor,
+                    false => QueryFailure::Unanswered.into(),
+                });
+            }
+        }
+        Ok(())
     }
 
     fn behind(&self, last: &EventPlace) -> String {
