@@ -20,6 +20,7 @@ from moving_fleet import free_ports
 REGIONS, FENCES = 3, 1000
 # Longest start of a node. It applies the positions that it has missed, on cores that may be full.
 CATCH_UP_S = 300
+OFFLINE_ALERTS = 'meridian_alerts_total{type="deviceOffline"}'
 # The limits are the defaults, unlike those of the other benchmarks.
 NODE = brokers.NODE + """
 [listeners.tls]
@@ -71,6 +72,8 @@ class Cluster:
     commands: list[tuple[list[str], dict[str, str]]] = dataclasses.field(default_factory=list)
     # CPU time of processes that have ended.
     ended_cpu_s: float = 0
+    # The alerts `deviceOffline` that they have raised.
+    ended_offline_alerts: float = 0
 
     def add(self, command: list[str], settings: str, environment: dict[str, str]) -> None:
         file = self.servers.folder / f"{len(self.commands)}.toml"
@@ -85,6 +88,7 @@ class Cluster:
 
     def end(self, node: int, is_killed: bool) -> None:
         process = self.servers.processes[node]
+        self.ended_offline_alerts += self.metric(OFFLINE_ALERTS).get(process.pid, 0)
         self.ended_cpu_s += cpu_seconds(process)
         (process.kill if is_killed else process.terminate)()
         process.wait(brokers.START_TIMEOUT_S)
@@ -120,6 +124,10 @@ class Cluster:
         return {self.servers.processes[node].pid:
                 sum(map(float, re.findall(pattern, self.servers.ask(node, "/metrics"), re.M)))
                 for node in self.running() if self.is_meridian}
+
+    def offline_alerts(self) -> float:
+        """The alerts `deviceOffline` of all nodes so far."""
+        return self.ended_offline_alerts + sum(self.metric(OFFLINE_ALERTS).values())
 
     def warnings(self) -> collections.Counter[str]:
         """How often the nodes have logged each warning and error, without its fields."""

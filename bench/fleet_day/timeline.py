@@ -17,7 +17,6 @@ from fleet_day.load import Figures, Load
 PROGRESS_S = 10
 POLL_S = 0.01
 CHART_COLUMNS, BARS = 80, " ▁▂▃▄▅▆▇█"
-OFFLINE_ALERTS = 'meridian_alerts_total{type="deviceOffline"}'
 OVERLOADED = 'meridian_problems{code="overloaded"}'
 # From so many stolen cores on, the host has a part in the delays of a span.
 STOLEN_CORES_MIN = 0.05
@@ -133,18 +132,17 @@ class Timeline:
     def phase(self, name: str) -> Iterator[list[str]]:
         """Makes a row of the table from the samples in the block, which may add remarks."""
         self.name, first = name, len(self.samples)
-        terms, offline = self.cluster.terms(), self.cluster.metric(OFFLINE_ALERTS)
+        terms, offline = self.cluster.terms(), self.cluster.offline_alerts()
         warnings = self.cluster.warnings()
         remarks: list[str] = []
         yield remarks
         span = joined(self.samples[first:])
         span.connects_per_s = connect_rate(self.samples[first:])
-        alerts = self.cluster.metric(OFFLINE_ALERTS).items()
         counts = {"connections ended by a broker": span.figures.counts["ended"],
                   "connections of the consumer ended": span.figures.counts["consumer_ended"],
                   "failed attempts to connect": span.figures.counts["refused"],
                   "changes of leaders": self.cluster.terms() - terms,
-                  "`deviceOffline`": sum(count - offline.get(pid, 0) for pid, count in alerts)}
+                  "`deviceOffline`": self.cluster.offline_alerts() - offline}
         span.disturbances = round(sum(counts.values()))
         counts['nodes say "overloaded"'] = self.overloaded_nodes()
         remarks += [f"{count:,.0f} {what}" for what, count in counts.items() if count]
