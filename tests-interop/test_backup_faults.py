@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from conftest import configure
-from fleet_api import done, drive, get, running, until
+from fleet_api import call, done, drive, get, running, until
 from light_fleet import light_cluster
 
 DAY_S = 86_400
@@ -135,7 +135,7 @@ def test_a_light_node_backs_up_changed_days_only_and_then_the_shards_that_are_le
         voters = until(placed)
         left = next(name for name in regions if voters[name] != voters["hel"])
         drive(light, "tram", 62, region=left)
-        until(lambda: all(get(node, "positions/tram") for node in nodes))
+        until(lambda: all(call(node, "GET", "positions/tram")[0] == 200 for node in nodes))
         for number in voters["hel"]:
             nodes[int(number) - 1].kill()
         with ThreadPoolExecutor() as pool:

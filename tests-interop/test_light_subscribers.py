@@ -221,5 +221,5 @@ def test_the_source_is_killed(nodes: list[Broker]) -> None:
     light = nodes[3]
     until(lambda: all(member["up"] for member in get(light, "nodes")["data"]))
     with counted(light, "cmd/osl/killed") as (counter, subscribers):
-        source_of("osl", nodes[:3]).kill()
+        until(lambda: following_source("osl", nodes[:3])).kill()
         counter.go_on(*subscribers)

@@ -52,16 +52,23 @@ def whole(api: Api, path: str, body: Any = None, method: str = "") -> Any:
 def is_placed(provider: Api) -> bool:
     nodes = provider.get("nodes")["data"]
     for node in nodes:
-        if not node["accepted"]:
+        if node["up"] and not node["accepted"]:
             ask(provider, f"nodes/{node['id']}/accept", method="POST")
     is_moving = any(node.get("replicas_dropping") for node in nodes[1:])
     return not is_moving and [node.get("replicas") for node in nodes] == [3, 2, 3, 3, 3] and all(
         sorted(map(int, group["voters"])) == VOTERS[group["group"]] and not group["joint"]
+        # The founder would get the devices of oulu while it is a learner.
+        and not (group["group"] == "oulu" and group["learners"])
         for node in nodes for group in node["groups"])
 
 
 def waits_only_for_oulu(api: Api) -> bool:
     return ask(api, "/readyz?strict=true").text.startswith("no leader: oulu\n")
+
+
+def knows_living_leaders(node: Node) -> bool:
+    shards = Api(node, PROVIDER_TOKEN).get("shards")["data"]
+    return all(shard["leader"] in (1, 2, 3) for shard in shards if shard["shard"] != "oulu")
 
 
 @pytest.fixture(scope="module")
@@ -89,8 +96,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
                                    ("acme:hel", "known")]:
                 provider.report(region, device, age_s=60, alarm="sos")
             until(lambda: ask(Api(nodes[2], PROVIDER_TOKEN), "devices/sledge").status == 200)
+            until(lambda: all(shard["settled"] for shard in provider.get("shards")["data"]))
             nodes[4].kill()
             nodes[5].kill()
+            # A dead leader counts for up to 3 s.
+            until(lambda: all(knows_living_leaders(nodes[number]) for number in (1, 2, 3)))
             until(lambda: waits_only_for_oulu(provider))
             yield Cluster(nodes, provider, acme, web)
         finally:
@@ -217,7 +227,11 @@ def test_a_device_of_the_lost_shard_has_one_state_after_its_return(cluster: Clus
         assert client.publish("gps/ams/rover/position", position(lat=60.01)) == 0
     nodes[2].launch()
     nodes[4].launch()
-    until(lambda: ask(provider, "/readyz?strict=true").status == 200)
+    # Each replica may answer, also one that has not applied its log yet.
+    for number in 2, 4, 3:
+        nodes[number].wait_until_ready()
+        api = Api(nodes[number], "")
+        until(lambda api=api: ask(api, "/readyz?strict=true").status == 200)
     until(lambda: ask(provider, "devices").missing is None)
 
     def regions(path: str) -> list[str]:

@@ -107,6 +107,8 @@ async fn a_node_that_is_away_becomes_a_learner_and_never_holds_up_the_rest() {
 async fn leadership_moves_to_the_chosen_voter() {
     let cluster = Cluster::start(3).await;
     for round in 0..4 {
+        // A successor that lacks the last entry refuses.
+        cluster.agreed().await;
         let leader = cluster.leader().await;
         let next = leader % 3 + 1;
         let group = cluster.nodes[&leader].group.clone();
@@ -150,6 +152,8 @@ async fn leadership_moves_to_the_chosen_voter() {
 async fn a_leader_knows_that_it_is_leaving_before_its_successor_can_lead() {
     let cluster = Cluster::start(3).await;
     for _ in 0..5 {
+        // A successor that lacks the last entry refuses.
+        cluster.agreed().await;
         let leader = cluster.leader().await;
         let next = leader % 3 + 1;
         let (group, successor) = (

@@ -31,12 +31,13 @@ async fn all_stopped_and_two_set_back(cluster: &mut Cluster) -> Vec<Bytes> {
 async fn the_newest_disk_leads_if_it_starts_with_the_others() {
     let mut cluster = Cluster::start(3).await;
     let acknowledged = all_stopped_and_two_set_back(&mut cluster).await;
+    let newest = cluster.storage(3);
     for id in [1, 2] {
         cluster.open(id, GroupInit::Join).await;
     }
     // The others could have elected a leader by now.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    cluster.open(3, GroupInit::Join).await;
+    cluster.open_on(3, newest, GroupInit::Join).await;
     assert_eq!(cluster.agreed().await, acknowledged);
     cluster.propose("after").await;
     assert_eq!(cluster.agreed().await.len(), acknowledged.len() + 1);

@@ -122,7 +122,9 @@ async fn each_event_is_there_once_though_the_receiver_is_killed_and_loses_what_i
     let sink = sink(options(&receiver.url()), folder.path());
     let pipeline = Pipeline::start("own", sink, Arc::clone(&logs), quick());
     for _ in 0..6 {
-        tokio::time::sleep(Duration::from_millis(150)).await;
+        // A write becomes durable with the next one, which the kill then loses.
+        let durable = receiver.disk().durable.events.len();
+        until(|| receiver.disk().durable.events.len() > durable).await;
         receiver.kill();
         tokio::time::sleep(Duration::from_millis(60)).await;
         receiver.run();

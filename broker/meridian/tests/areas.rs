@@ -299,7 +299,7 @@ fn the_devices_in_an_area_are_right_on_every_node_after_the_loss_of_the_leader()
     const ROUNDS: u32 = 40;
     const DEVICES: u32 = 6;
     let mut cluster = Cluster::start(3, CONFIG);
-    let leader = cluster.leader_of("hel", 0).expect("there is one");
+    let leader = cluster.leader("hel", 0);
     // Devices go through the area and leave it again.
     let lon = |device: u32, round: u32| match (device + round) % 3 {
         0 => 25.5,

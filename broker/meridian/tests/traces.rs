@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use crate::areas::expected::Reports;
 use crate::areas::replay::wait_for_positions;
+use crate::support::client::WAIT;
 use crate::support::{
     Broker, Cluster, Events, add_alert, differences, input_topic, mqtt_options, publish_all,
     publish_through, publish_trace, read_trace,
@@ -55,6 +56,7 @@ pub(crate) fn config(regions: &[&str]) -> String {
 
 /// Collects alerts by event id until told that all are published, and then until no more arrive.
 async fn subscribe(
+    trace: String,
     port: u16,
     done: Arc<AtomicBool>,
     subscribed: tokio::sync::oneshot::Sender<()>,
@@ -81,7 +83,7 @@ async fn subscribe(
     let mut subscribed = Some(subscribed);
     let mut is_known = false;
     let mut alerts = BTreeMap::new();
-    let mut quiet_since = Instant::now();
+    let (mut quiet_since, mut done_at) = (Instant::now(), None);
     loop {
         match tokio::time::timeout(Duration::from_millis(100), polled.recv()).await {
             Ok(None) => panic!("the polling task has ended"),
@@ -104,15 +106,28 @@ async fn subscribe(
             }
             Ok(Some(Ok(_))) => {}
             Ok(Some(Err(_))) => quiet_since = Instant::now(),
-            Err(_)
-                if done.load(Ordering::Relaxed)
-                    && quiet_since.elapsed() > Duration::from_secs(3) =>
-            {
-                return alerts;
+            Err(_) if done.load(Ordering::Relaxed) => {
+                let done_at = *done_at.get_or_insert_with(Instant::now);
+                // A silence shows only that no further alert comes.
+                if quiet_since.elapsed() > Duration::from_secs(3) {
+                    if is_complete(&trace, &alerts) || done_at.elapsed() > 2 * WAIT {
+                        return alerts;
+                    }
+                    quiet_since = Instant::now();
+                }
             }
             Err(_) => {}
         }
     }
+}
+
+/// Whether the alerts are those of the oracle.
+fn is_complete(trace: &str, alerts: &BTreeMap<String, Value>) -> bool {
+    let mut events = Events::new();
+    for alert in alerts.values() {
+        add_alert(&mut events, alert);
+    }
+    differences(trace, &events).is_empty()
 }
 
 /// The alerts in the file of the sink.
@@ -179,7 +194,12 @@ async fn replay(trace: &str, kills: usize) {
     broker.put_fences(&fences);
     let done = Arc::new(AtomicBool::new(false));
     let (subscribed, in_place) = tokio::sync::oneshot::channel();
-    let subscriber = tokio::spawn(subscribe(broker.mqtt, Arc::clone(&done), subscribed));
+    let subscriber = tokio::spawn(subscribe(
+        trace.into(),
+        broker.mqtt,
+        done.clone(),
+        subscribed,
+    ));
     in_place.await.unwrap();
     let started = Instant::now();
     let total = read_trace(trace).len();
@@ -213,7 +233,7 @@ async fn replay_in_cluster(trace: &str, faults: usize) {
     let done = Arc::new(AtomicBool::new(false));
     let (subscribed, in_place) = tokio::sync::oneshot::channel();
     let port = cluster.nodes[0].mqtt;
-    let subscriber = tokio::spawn(subscribe(port, Arc::clone(&done), subscribed));
+    let subscriber = tokio::spawn(subscribe(trace.into(), port, done.clone(), subscribed));
     in_place.await.unwrap();
     let acknowledged = Arc::new(AtomicUsize::new(0));
     let total = read_trace(trace).len();
@@ -278,6 +298,18 @@ async fn replay_in_cluster(trace: &str, faults: usize) {
 /// Compares the events of the subscriber, and those of the sinks of all nodes. Returns the number
 /// of geofence events.
 fn judged_everywhere(trace: &str, received: &BTreeMap<String, Value>, cluster: &Cluster) -> usize {
+    // The lag of a sink counts only the events that its node has applied.
+    let ends = |node: &Broker| {
+        let shards = node.get("shards");
+        let shards = shards["data"].as_array().unwrap().iter();
+        Vec::from_iter(shards.map(|shard| shard["events_next"].clone()))
+    };
+    tokio::task::block_in_place(|| {
+        cluster.until("equal event logs", |cluster| {
+            let first = ends(&cluster.nodes[0]);
+            cluster.nodes.iter().all(|node| ends(node) == first)
+        });
+    });
     for (at, node) in cluster.nodes.iter().enumerate() {
         let written = tokio::task::block_in_place(|| sink_alerts(node));
         judged(
@@ -359,7 +391,7 @@ async fn replay_over_border(trace: &str, kills: usize) {
     let done = Arc::new(AtomicBool::new(false));
     let (subscribed, in_place) = tokio::sync::oneshot::channel();
     let port = cluster.nodes[0].mqtt;
-    let subscriber = tokio::spawn(subscribe(port, Arc::clone(&done), subscribed));
+    let subscriber = tokio::spawn(subscribe(trace.into(), port, done.clone(), subscribed));
     in_place.await.unwrap();
     // The publisher waits here for the kill. In two of three cases, the last fixes before the
     // border are still on their way then.

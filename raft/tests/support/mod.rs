@@ -212,10 +212,16 @@ impl Cluster {
     /// Opens the store in the node's folder.
     pub async fn open(&mut self, id: u64, init: GroupInit) {
         let storage = self.storage(id);
+        self.open_on(id, storage, init).await;
+    }
+
+    /// The same with a store that is open already.
+    pub async fn open_on(&mut self, id: u64, storage: Storage, init: GroupInit) {
         let transport = Transport::bind(
             TransportOptions {
                 node: NodeId(id),
-                cluster: "test".to_owned(),
+                // Another test may get the port of a node that has stopped.
+                cluster: format!("test-{}", std::process::id()),
                 bind: "127.0.0.1:0".parse().expect("an address"),
                 advertise: format!("127.0.0.1:{id}"),
                 tls: None,

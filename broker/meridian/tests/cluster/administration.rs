@@ -85,6 +85,10 @@ fn an_operator_places_a_shard_and_its_leader_until_automatic_placement_is_restor
     // The leader's own replica is the hardest to move.
     let leader = shard_hel(&cluster)["leader"].to_string();
     move_under_publishing(&cluster, &leader, learner);
+    cluster.until("node 1 to know of the move", |cluster| {
+        voters(cluster).contains(learner)
+    });
+    cluster.wait_for_places();
     let moved = voters(&cluster);
     assert!(
         moved.contains(learner) && !moved.contains(&leader),
@@ -104,6 +108,7 @@ fn an_operator_places_a_shard_and_its_leader_until_automatic_placement_is_restor
     transfer_for_good(&cluster, &moved);
     assert!(ask(&["cluster", "rebalance"]).status.success());
     cluster.until("the rule's voters", |cluster| voters(cluster) == by_rule);
+    cluster.wait_for_places();
     let verified = ask(&["shard", "verify", "--json"]);
     assert!(verified.status.success(), "{verified:?}");
     let verified = String::from_utf8(verified.stdout).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rumqttc::QoS;
 use serde_json::Value;
@@ -12,6 +12,7 @@ use super::devices::{assert_reported_once, fix, messages, number, put_fence, top
 use super::{
     BEFORE_MAX, CONFIG, Publisher, copies_are_equal, is_active, is_settled, join_all, put,
 };
+use crate::support::client::WAIT;
 use crate::support::{Broker, Cluster, now_ms};
 use crate::wire::{Receiver, Wire};
 
@@ -63,8 +64,13 @@ fn assert_moved_whole(cluster: &Cluster) {
     for node in &cluster.nodes {
         let mut reader = Wire::connect(node.mqtt, "reader", true);
         reader.subscribe("geo/oulu/+/position");
+        let (mut count, deadline) = (0, Instant::now() + WAIT);
+        while count < 3 && Instant::now() < deadline {
+            count += reader.take_ready().len();
+        }
+        // A message that comes twice gets time to arrive.
         std::thread::sleep(Duration::from_millis(500));
-        assert_eq!(reader.take_ready().len(), 3);
+        assert_eq!(count + reader.take_ready().len(), 3);
         let found = node.get("positions?near=25.0,60.0&limit=10");
         assert_eq!(found["data"].as_array().unwrap().len(), 3, "{found}");
     }
@@ -117,6 +123,10 @@ fn a_region_that_is_in_use_moves_under_publishing_without_loss_or_repetition() {
         .collect();
     let devices = start_devices(&cluster, &ends, start_ms);
     // Creates data that must move: positions, fence states, retained messages.
+    cluster.until("a position of each device", |cluster| {
+        let url = |device| cluster.nodes[0].api(&format!("positions/d{device}"));
+        (0..3).all(|device| ureq::get(url(device)).call().is_ok())
+    });
     std::thread::sleep(Duration::from_millis(500));
     let mut commander = Wire::connect(cluster.nodes[1].mqtt, "commander", true);
     commander.publish("cmd/oulu/away/x", QoS::AtLeastOnce, "before");

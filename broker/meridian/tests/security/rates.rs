@@ -25,13 +25,13 @@ fn s47_a_publisher_above_its_rate_is_slowed_and_nothing_of_it_is_lost() {
     let broker = Broker::start("[limits]\npublish_rate = \"50/s\"\n");
     let mut reader = connected(&broker, "reader", 60);
     reader.subscribe(&["#"], QoS::AtLeastOnce);
+    let mut neighbour = connected(&broker, "neighbour", 60);
     let mut fast = connected(&broker, "fast", 60);
     let started = Instant::now();
     for number in 0..250 {
         fast.send("flood", &number.to_string()).unwrap();
     }
     // Another client has a bucket of its own, and does not wait behind the flood.
-    let mut neighbour = connected(&broker, "neighbour", 60);
     assert_eq!(
         neighbour.publish("calm", "", QoS::AtLeastOnce),
         ReasonCode::Success
@@ -106,6 +106,8 @@ fn s47_a_user_is_held_to_its_rate_over_all_its_clients_and_loses_nothing() {
     let anna = Some(("anna", "pa"));
     let ids = ["a0", "a1", "a2"];
     let mut clients = ids.map(|id| login(id, anna));
+    let mut neighbour = login("b", Some(("bert", "pb")));
+    let mut nobody = login("n", None);
     let started = Instant::now();
     for number in 0..40 {
         for (id, client) in ids.iter().zip(&mut clients) {
@@ -115,8 +117,6 @@ fn s47_a_user_is_held_to_its_rate_over_all_its_clients_and_loses_nothing() {
         }
     }
     // Neither another user nor an anonymous client has to wait.
-    let mut neighbour = login("b", Some(("bert", "pb")));
-    let mut nobody = login("n", None);
     for client in [&mut neighbour, &mut nobody] {
         assert_eq!(
             client.publish("calm", "", QoS::AtLeastOnce),

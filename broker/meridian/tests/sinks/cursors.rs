@@ -131,7 +131,7 @@ fn when_the_leader_is_killed_a_sink_repeats_only_the_most_recent_events() {
     let subscriber = Subscriber::start(&remote, "geo/#", &[]);
     let mut cluster = Cluster::start(3, &config(&remote));
     let over = AtomicBool::new(false);
-    let leader = cluster.leader_of("hel", 0).unwrap_or(0);
+    let leader = cluster.leader("hel", 0);
     let survivor = (leader + 1) % 3;
     let http = cluster.nodes[survivor].api("publish");
     let (published, old) = std::thread::scope(|scope| {

@@ -40,11 +40,21 @@ impl Cluster {
             .collect();
         let cluster = Cluster { nodes };
         cluster.wait_for_all_replicas();
+        cluster.wait_for_places();
         cluster
     }
 
-    /// Waits until every node is ready, all nodes are voters of every group, and the leaders are
-    /// spread.
+    /// Waits until each node sees the intended voters and the intended leader of every shard.
+    pub fn wait_for_places(&self) {
+        self.until("every shard to be in its place", |cluster| {
+            cluster.nodes.iter().all(|node| {
+                let shards = node.get("shards");
+                items(&shards["data"]).all(|shard| shard["settled"] == true)
+            })
+        });
+    }
+
+    /// Waits until every node is ready, and every group has all its voters and a leader.
     pub fn wait_for_all_replicas(&self) {
         let count = self.nodes.len();
         self.nodes.iter().for_each(Broker::wait_until_ready);
