@@ -6,7 +6,6 @@ import { useState } from 'react';
 import { completeSince } from '../fleet/past';
 import type { Session } from '../live/session';
 import { useValue } from '../ui/observable';
-import { KEPT_MAX } from './alerts';
 import { EVERYTHING } from './filter';
 
 export const HOUR_MS = 3_600_000;
@@ -32,6 +31,6 @@ export function useEarlier(session: Session, hours: number): boolean {
 
 /** The time before which the node or the page has forgotten alerts, if it is after `sinceMs`. */
 export function useAlertsCompleteSince(session: Session, sinceMs: number): number | null {
-  const oldestKept = useValue(session.alerts)[KEPT_MAX - 1];
-  return completeSince({ sinceMs }, useValue(session.alertsLogSinceMs), oldestKept?.ts ?? null);
+  const keptSinceMs = useValue(session.alertsKeptSinceMs);
+  return completeSince({ sinceMs }, useValue(session.alertsLogSinceMs), keptSinceMs);
 }

@@ -114,10 +114,11 @@ async function send(url: string, options: Options): Promise<Response> {
 export async function list<T>(
   path: string,
   { max = Infinity, signal }: { max?: number; signal?: AbortSignal } = {},
-): Promise<{ data: T[]; hasMore: boolean; logSinceMs: number | null }> {
+): Promise<{ data: T[]; hasMore: boolean; logSinceMs: number | null; lacksShards: boolean }> {
   const data: T[] = [];
   let cursor: string | null = null;
   let logSinceMs: number | null;
+  let lacksShards = false;
   do {
     const parameters: string[] = [`limit=${Math.min(LIMIT, Math.max(1, max - data.length))}`];
     if (cursor !== null) parameters.push(`cursor=${encodeURIComponent(cursor)}`);
@@ -126,8 +127,9 @@ export async function list<T>(
     data.push(...page.data);
     cursor = page.meta.cursor;
     logSinceMs = page.meta.log_since ?? null;
+    lacksShards ||= Boolean(page.meta.missing_shards?.length);
   } while (cursor !== null && data.length < max);
-  return { data, hasMore: cursor !== null, logSinceMs };
+  return { data, hasMore: cursor !== null, logSinceMs, lacksShards };
 }
 
 /** A name in a path, such as a device. */

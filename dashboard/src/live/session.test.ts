@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 
+import { KEPT_MAX } from '../alerts/alerts';
 import type { Alert, Device } from '../api/types';
 import { Session } from './session';
 import type { Events, SocketOptions } from './socket';
@@ -190,4 +191,70 @@ it('a burst of late positions of the open vehicle changes its past now, and when
   session.end();
   expect(session.pastRevision.get()).toBe(2);
   expect(session.fleet.get('van')?.fix.lat).toBe(60);
+});
+
+/** Reads everything again, and ends the session. */
+async function refresh(session: Session): Promise<void> {
+  session.refreshAll();
+  await vi.advanceTimersByTimeAsync(100);
+  session.end();
+}
+
+const tooMany = () =>
+  Array.from({ length: KEPT_MAX + 1 }, (_, at) => entered(`hel-${at}`, NOW - at));
+
+it('an alert outlasts a list of devices that was under way', async () => {
+  const session = new Session();
+  const deliver = await live(session);
+  answers['devices'] = () => {
+    deliver({ alerts: [{ event_id: 'hel-1', type: 'deviceOffline', ts: NOW, ...VAN }] });
+    return list([device('van', NOW)]);
+  };
+  await refresh(session);
+  expect(session.fleet.get('van')?.isOnline).toBe(false);
+});
+
+it('a missed alert does not undo a later one', async () => {
+  const session = new Session();
+  const deliver = await live(session);
+  const stopped: Alert = { event_id: 'hel-1', type: 'deviceStopped', ts: NOW - 60_000, ...VAN };
+  const moving: Alert = { event_id: 'hel-2', type: 'deviceMoving', ts: NOW, ...VAN };
+  deliver({ alerts: [moving] });
+  answers['alerts'] = () => list([stopped, moving]);
+  await refresh(session);
+  expect(session.alerts.get()).toEqual([moving, stopped]);
+  expect(session.fleet.get('van')?.isMoving).toBe(true);
+});
+
+it('an alert that the page has forgotten does not notify again', async () => {
+  const [session, onAlerts, alerts] = [new Session(), vi.fn(), tooMany()];
+  session.whenAlerted(onAlerts);
+  const deliver = await live(session);
+  deliver({ alerts });
+  answers['alerts'] = () => list(alerts);
+  await refresh(session);
+  expect(onAlerts.mock.calls.length).toBe(1);
+});
+
+it('a list is known to be cut, also if visits of places fill it', async () => {
+  const session = new Session();
+  const deliver = await live(session);
+  session.fences.set([{ type: 'Feature', id: 'depot', properties: { place_only: true } } as never]);
+  deliver({ alerts: tooMany() });
+  session.end();
+  expect(session.alerts.get()).toHaveLength(0);
+  expect(session.alertsKeptSinceMs.get()).toBe(NOW - KEPT_MAX + 1);
+});
+
+it('the alerts of a missing shard are not taken as withdrawn', async () => {
+  const session = new Session();
+  const deliver = await live(session);
+  deliver({ alerts: [entered('hel-1', NOW)] });
+  answers['alerts'] = () => ({
+    data: [],
+    meta: { cursor: null, next: '0', missing_shards: ['hel'] },
+  });
+  (openSocket.mock.calls[0]![0] as SocketOptions).onState(true);
+  await refresh(session);
+  expect(session.alerts.get()).toHaveLength(1);
 });

@@ -81,6 +81,8 @@ export class Session {
   readonly alerts = new Observable<Alert[]>([]);
   /** The node has deleted the alerts before this time. */
   readonly alertsLogSinceMs = new Observable<number | null>(null);
+  /** The page has forgotten the alerts before this time. */
+  readonly alertsKeptSinceMs = new Observable<number | null>(null);
   /** Grows when late positions may have changed the past of the open vehicle. */
   readonly pastRevision = new Observable(0);
   /** The alerts that a dispatcher has acknowledged. */
@@ -109,6 +111,10 @@ export class Session {
   /** Ids of the alerts that were corrected since the last comparison with the history began. */
   private readonly correctedMeanwhile = new Set<string>();
   private mayLackCorrections = false;
+  /** The alerts that the socket has brought during a read of all vehicles; null between reads. */
+  private alertsMeanwhile: Alert[][] | null = null;
+  /** Ids of the socket's alerts that the cursor may still bring, after the page has dropped them. */
+  private readonly aheadOfCursor = new Set<string>();
   private pastTimer: ReturnType<typeof setTimeout> | undefined;
   private judgedTimer: ReturnType<typeof setTimeout> | undefined;
   /** Time of the newest fix, by the clock of the node. */
@@ -270,6 +276,9 @@ export class Session {
 
   private take = ({ positions, alerts, corrections }: Events): void => {
     this.fleet.addPositions(positions);
+    this.fleet.addAlerts(alerts);
+    this.alertsMeanwhile?.push(alerts);
+    for (const { event_id } of alerts) this.aheadOfCursor.add(event_id);
     this.takeAlerts(alerts);
     this.takeChanges(changesOf(corrections));
     const open = this.openVehicle;
@@ -305,6 +314,7 @@ export class Session {
 
   private setEvents(events: Alert[]): void {
     this.events = events;
+    this.alertsKeptSinceMs.set(events[KEPT_MAX - 1]?.ts ?? null);
     this.alerts.set(withoutVisits(events, this.fences.get()));
   }
 
@@ -312,7 +322,8 @@ export class Session {
     const uncorrected = alerts.filter(({ event_id }) => !this.corrected.has(event_id));
     const { all, added } = merge(this.events, uncorrected);
     if (!added.length) return;
-    this.fleet.addAlerts(added);
+    // With a socket, the fleet may have a later state than the alerts of the cursor.
+    if (this.link.get() !== 'live') this.fleet.addAlerts(added);
     this.setEvents(all);
     if (!areNew) return;
     const news = withoutVisits(added, this.fences.get());
@@ -347,11 +358,16 @@ export class Session {
   private async readVehicles(): Promise<void> {
     // Set before the question, so that a call of `refreshAll` during the answer counts.
     this.refreshedAt = Date.now();
+    this.alertsMeanwhile = [];
     const answer = await list<Device>('devices', { max: VEHICLES_MAX }).catch((error: unknown) => {
       this.refreshedAt = 0;
+      this.alertsMeanwhile = null;
       throw error;
     });
     this.fleet.replace(answer.data);
+    // The pages of the list may be older than these alerts.
+    this.fleet.addAlerts(this.alertsMeanwhile.flat());
+    this.alertsMeanwhile = null;
     this.hasMoreVehicles.set(answer.hasMore);
     // A device whose clock is fast reports a time in the future.
     const times = answer.data.map(({ heard, position }) => Math.min(heard, position.ts));
@@ -381,6 +397,7 @@ export class Session {
 
   private async readAlerts(): Promise<void> {
     const isFirst = this.alertsCursor === null;
+    const passed = [...this.aheadOfCursor];
     // The first answer has all corrections so far.
     if (isFirst) this.mayLackCorrections = false;
     let from = isFirst ? `since=${Date.now() - FIRST_ALERTS_MS}` : `cursor=${this.alertsCursor!}`;
@@ -388,11 +405,13 @@ export class Session {
       const { data, meta } = await call<Page<Alert> & { meta: { next: string } }>(`alerts?${from}`);
       // Later answers come from the event log, which is shorter than the history.
       if (this.alertsCursor === null) this.alertsLogSinceMs.set(meta.log_since ?? null);
-      this.takeAlerts(data, !isFirst);
+      const others = data.filter(({ event_id }) => !this.aheadOfCursor.has(event_id));
+      this.takeAlerts(others, !isFirst);
       this.alertsCursor = meta.next;
       from = `cursor=${meta.next}`;
       hasMore = meta.cursor !== null;
     }
+    for (const id of passed) this.aheadOfCursor.delete(id);
   }
 
   /** Finds the corrections that no socket has brought, in the history. Also reads the new alerts. */
@@ -403,7 +422,7 @@ export class Session {
     this.correctedMeanwhile.clear();
     try {
       const path = `alerts?since=${sinceMs}&until=${untilMs}&order=newest`;
-      const { data, hasMore, logSinceMs } = await list<Alert>(path, { max: KEPT_MAX });
+      const { data, hasMore, logSinceMs, lacksShards } = await list<Alert>(path, { max: KEPT_MAX });
       // Before the changes, so that a new alert is not taken for a missed one.
       await this.readAlerts();
       const fromMs = Math.max(sinceMs, logSinceMs ?? 0, hasMore ? data.at(-1)!.ts + 1 : 0);
@@ -412,6 +431,8 @@ export class Session {
         data,
       );
       for (const id of this.correctedMeanwhile) changes.delete(id);
+      // The alerts of a missing shard are not withdrawn.
+      if (lacksShards) for (const [id, alert] of changes) if (!alert) changes.delete(id);
       this.takeChanges(changes);
       this.pastChanged();
     } catch (error) {
