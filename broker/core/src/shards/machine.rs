@@ -161,8 +161,12 @@ impl StateMachine for ShardMachine {
             }
         }
         let (now_ms, lag_ms) = {
-            let state = state.lock();
-            (state.now_ms(), state.lag_ms())
+            let mut state = state.lock();
+            let now_ms = state.now_ms();
+            // The search moves outdated timers. A follower would otherwise move those of thousands
+            // of devices in one `Tick`.
+            let _ = state.next_due_ms(now_ms);
+            (now_ms, state.lag_ms())
         };
         self.clock.lock().observe(now_ms, lag_ms);
         if let Some(begun) = begun {

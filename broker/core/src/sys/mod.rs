@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 use crate::delivery::Dispatch;
 use crate::router::{Owner, RoutedMessage, topic};
-use crate::session::{Registry, SessionHandle};
+use crate::session::Registry;
 use crate::shards::{Shard, Shards};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -64,6 +64,9 @@ pub async fn run(node: Observed, mut stop: watch::Receiver<bool>) {
     let mut loads: BTreeMap<&'static str, Load> = BTreeMap::new();
     let mut before = runtime::now();
     loop {
+        // A large fleet takes so long to count that the entries of all shards would wait.
+        let (registry, shards) = (Arc::clone(&node.registry), Arc::clone(&node.shards));
+        let sessions = runtime::blocking(move || count_sessions(&registry, &shards)).await;
         let now = runtime::now();
         let elapsed = now - std::mem::replace(&mut before, now);
         let loads = rates(counters).into_iter().flat_map(|(name, total)| {
@@ -73,7 +76,7 @@ pub async fn run(node: Observed, mut stop: watch::Receiver<bool>) {
             };
             SPANS_MIN.into_iter().zip(averages).map(of_span)
         });
-        let values = values(&node)
+        let values = values(&node, sessions)
             .into_iter()
             .map(|(name, value)| (name.to_owned(), value));
         for (name, value) in values.chain(loads) {
@@ -143,9 +146,12 @@ fn all_totals(shards: &Shards) -> ShardTotals {
     all.fold(ShardTotals::default(), add)
 }
 
-/// The persistent sessions of which this node has only the headings, and the offline ones of them.
-fn absent_sessions(shards: &Shards) -> (usize, usize) {
-    let (mut all, mut offline) = (0, 0);
+/// All sessions, and those that wait for a client that is connected to no node.
+fn count_sessions(registry: &Registry, shards: &Shards) -> (usize, usize) {
+    let known = registry.all();
+    let mut all = known.len();
+    let mut offline = known.iter().filter(|it| !it.is_connected()).count();
+    // A node without a replica has only the headings of the sessions.
     for shard in shards.iter() {
         for (_, session) in shard.state.lock().absent_sessions().iter() {
             all += usize::from(session.is_persistent);
@@ -155,15 +161,13 @@ fn absent_sessions(shards: &Shards) -> (usize, usize) {
     (all, offline)
 }
 
-fn values(node: &Observed) -> Vec<(&'static str, String)> {
+fn values(
+    node: &Observed,
+    (sessions, disconnected): (usize, usize),
+) -> Vec<(&'static str, String)> {
     let counters = &node.dispatch.counters;
     let traffic = counters.traffic();
     let stored = all_totals(&node.shards);
-    let sessions = node.registry.all();
-    // The session waits for its client, which is connected to no node.
-    let is_offline = |session: &&Arc<SessionHandle>| !session.is_connected();
-    let (absent, absent_offline) = absent_sessions(&node.shards);
-    let disconnected = sessions.iter().filter(is_offline).count() + absent_offline;
     let sum = |counts: [u64; 3]| counts.iter().sum::<u64>().to_string();
     let mut values = vec![
         (
@@ -183,7 +187,7 @@ fn values(node: &Observed) -> Vec<(&'static str, String)> {
             counters.sessions_expired_total().to_string(),
         ),
         ("clients/maximum", counters.connections_max().to_string()),
-        ("clients/total", (sessions.len() + absent).to_string()),
+        ("clients/total", sessions.to_string()),
         (
             "subscriptions/count",
             node.dispatch.subscriptions.len().to_string(),
