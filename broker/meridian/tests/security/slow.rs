@@ -228,6 +228,11 @@ fn readers_that_read_nothing_share_what_memory_there_is() {
     let mut publisher = Client::tcp(broker.mqtt, Version::V5);
     publisher.login(Login::new("publisher"));
     let payload = "x".repeat(200_000);
+    // Without it, the first reader would bring the node only just to its limit.
+    let mut earlier = Client::tcp(broker.mqtt, Version::V5);
+    earlier.login(Login::new("earlier"));
+    earlier.subscribe(&["earlier"], QoS::AtMostOnce);
+    (0..130).for_each(|_| publisher.send("earlier", &payload).unwrap());
     let mut readers = Vec::new();
     let mut waiting = |id: &str| {
         let mut reader = Client::tcp(broker.mqtt, Version::V5);
