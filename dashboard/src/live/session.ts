@@ -34,15 +34,8 @@ import { keyFormOf } from '../fleet/vehicle';
 import { type Box, onGlobe } from '../geo/geo';
 import { Observable } from '../ui/observable';
 import { CriticalAlerts } from './critical';
-import {
-  type Credentials,
-  type Events,
-  type Place,
-  type Socket,
-  isUserRefused,
-  openSocket,
-  socketAddresses,
-} from './socket';
+import { openFirst } from './openFirst';
+import { type Credentials, type Events, type Place, type Socket, socketAddresses } from './socket';
 import type { Wanted } from './subscriptions';
 
 /** Vehicles beyond this number are not loaded; the page says so. */
@@ -231,36 +224,19 @@ export class Session {
     credentials: Credentials | null,
     regions: string[] | null,
   ): Promise<void> {
+    const onState = (isLive: boolean) => this.setLink(isLive ? 'live' : 'polling');
+    const { wanted, take: onEvents } = this;
     while (!this.isEnded) {
-      const result = await this.openFirst(urls, credentials, regions);
-      if (result === 'open') return;
+      const result = await openFirst(urls, { credentials, regions, wanted, onEvents, onState });
+      if (typeof result === 'object') {
+        if (this.isEnded) result.close();
+        else this.socket = result;
+        return;
+      }
       this.setLink('polling');
       if (result === 'refused' || !urls.length) return;
       await new Promise((done) => setTimeout(done, CONNECT_AGAIN_MS));
     }
-  }
-
-  /** Opens the first socket that accepts the page. */
-  private async openFirst(
-    urls: string[],
-    credentials: Credentials | null,
-    regions: string[] | null,
-  ): Promise<'open' | 'refused' | 'failed'> {
-    let isRefused = false;
-    for (const url of urls) {
-      try {
-        const onState = (isLive: boolean) => this.setLink(isLive ? 'live' : 'polling');
-        const { wanted, take: onEvents } = this;
-        const socket = await openSocket({ url, credentials, regions, wanted, onEvents, onState });
-        if (this.isEnded) socket.close();
-        else this.socket = socket;
-        return 'open';
-      } catch (error) {
-        // The next address may accept the page.
-        isRefused ||= isUserRefused(error);
-      }
-    }
-    return isRefused ? 'refused' : 'failed';
   }
 
   private setLink(link: Link): void {
