@@ -31,11 +31,13 @@ fn the_two_go_on_and_only_the_third_is_not_ready_with_the_entries_of_both_sides(
         cluster.lead(&[("default-0", at)]);
     }
     retain(&cluster.nodes[2], "only/third");
-    for node in &mut cluster.nodes {
-        node.terminate();
-    }
-    for node in &mut cluster.nodes {
-        node.wait_until_stopped();
+    // The third node stops first, and hands over what it leads. Otherwise it may resume the lead of
+    // meta, whose applied entries need not differ, and so cause an election among the two.
+    for nodes in cluster.nodes.chunks_mut(2).rev() {
+        nodes.iter().for_each(Broker::terminate);
+        nodes
+            .iter_mut()
+            .for_each(|node| _ = node.wait_until_stopped());
     }
     for node in &cluster.nodes[..2] {
         lose_data(node);
