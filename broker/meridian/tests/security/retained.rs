@@ -43,11 +43,11 @@ fn s17_nothing_more_is_retained_while_the_process_takes_more_memory_than_it_may(
     };
     let refused = (0..3000).find(|number| retain(*number, &payload).is_error());
     assert!(refused.is_some(), "750 MB are kept");
+    assert!(broker.metrics().contains("\nmeridian_memory_short 1\n"));
     // These publications need no additional room.
     assert!(!retain(0, "short").is_error());
     assert!(!retain(1, "").is_error());
     assert!(!client.publish("t", "live", QoS::AtLeastOnce).is_error());
-    assert!(broker.metrics().contains("meridian_memory_short 1"));
 }
 
 #[test]

@@ -221,6 +221,23 @@ fn s18_one_message_without_an_answer_keeps_no_later_one_out_of_the_queue() {
     assert_eq!(got, BTreeMap::from([(first, 2)]));
 }
 
+/// A client that has sent the first `bytes` of a PUBLISH of 1,000,000 bytes.
+fn unfinished(broker: &Broker, number: usize, bytes: usize) -> TcpStream {
+    let mut socket = TcpStream::connect(("127.0.0.1", broker.mqtt)).unwrap();
+    let connect = b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04";
+    let connect = [&connect[..], format!("{number:04}").as_bytes()].concat();
+    socket.write_all(&connect).unwrap();
+    let publish = [&b"\x30\xC0\x84\x3D"[..], &b"x".repeat(bytes)].concat();
+    let _closed_meanwhile = socket.write_all(&publish);
+    socket
+}
+
+/// Clients that hold 35 MB, in packets that are too small to be refused. A node stops growing at
+/// its limit, and without them it may fall below that again.
+fn ballast(broker: &Broker) -> Vec<TcpStream> {
+    Vec::from_iter((1000..1140).map(|number| unfinished(broker, number, 250_000)))
+}
+
 /// P28: each may let 64 MiB wait, and there may be thousands.
 #[test]
 fn readers_that_read_nothing_share_what_memory_there_is() {
@@ -228,18 +245,13 @@ fn readers_that_read_nothing_share_what_memory_there_is() {
     let mut publisher = Client::tcp(broker.mqtt, Version::V5);
     publisher.login(Login::new("publisher"));
     let payload = "x".repeat(200_000);
-    // Without it, the first reader would bring the node only just to its limit.
-    let mut earlier = Client::tcp(broker.mqtt, Version::V5);
-    earlier.login(Login::new("earlier"));
-    earlier.subscribe(&["earlier"], QoS::AtMostOnce);
-    (0..130).for_each(|_| publisher.send("earlier", &payload).unwrap());
     let mut readers = Vec::new();
     let mut waiting = |id: &str| {
         let mut reader = Client::tcp(broker.mqtt, Version::V5);
         reader.login(Login::new(id));
         reader.subscribe(&[id], QoS::AtMostOnce);
         readers.push(reader);
-        for _ in 0..330 {
+        for _ in 0..400 {
             publisher.send(id, &payload).unwrap();
         }
         let row = slow_row(&broker, id, |row| row["dropped"].as_u64() > Some(0));
@@ -247,8 +259,9 @@ fn readers_that_read_nothing_share_what_memory_there_is() {
     };
     let first = waiting("first");
     assert!(first > 20 << 20, "{first}");
+    let _ballast = ballast(&broker);
     let deadline = Instant::now() + WAIT;
-    while !broker.metrics().contains("meridian_memory_short 1") {
+    while !broker.metrics().contains("\nmeridian_memory_short 1\n") {
         assert!(Instant::now() < deadline);
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -260,23 +273,14 @@ fn readers_that_read_nothing_share_what_memory_there_is() {
 #[test]
 fn large_packets_are_not_waited_for_where_memory_is_short() {
     let broker = Broker::start("[limits]\nmax_memory = \"64MB\"\n");
-    let unfinished = |number: usize| {
-        let mut socket = TcpStream::connect(("127.0.0.1", broker.mqtt)).unwrap();
-        let connect = b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04";
-        let connect = [&connect[..], format!("{number:04}").as_bytes()].concat();
-        socket.write_all(&connect).unwrap();
-        // A PUBLISH of 1,000,000 bytes.
-        let publish = [&b"\x30\xC0\x84\x3D"[..], &b"x".repeat(900_000)].concat();
-        let _closed_meanwhile = socket.write_all(&publish);
-        socket
-    };
-    let _waiting: Vec<TcpStream> = (0..100).map(unfinished).collect();
+    let _waiting = Vec::from_iter((0..100).map(|number| unfinished(&broker, number, 900_000)));
+    let _ballast = ballast(&broker);
     let deadline = Instant::now() + WAIT;
-    while !broker.metrics().contains("meridian_memory_short 1") {
+    while !broker.metrics().contains("\nmeridian_memory_short 1\n") {
         assert!(Instant::now() < deadline);
         std::thread::sleep(Duration::from_millis(100));
     }
-    let mut late = unfinished(100);
+    let mut late = unfinished(&broker, 100, 900_000);
     late.set_read_timeout(Some(WAIT)).unwrap();
     let ended = late
         .read_to_end(&mut Vec::new())
