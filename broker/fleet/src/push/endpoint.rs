@@ -29,8 +29,12 @@ impl PushHost {
     ];
 
     fn has(&self, url: &Uri) -> bool {
-        let authority = url.authority().map_or("", |authority| authority.as_str());
-        let authority = authority.to_ascii_lowercase();
+        // The authority may have any text after its host, which the HTTP client ignores.
+        let host = url.host().unwrap_or_default().to_ascii_lowercase();
+        let authority = match url.port_u16() {
+            Some(port) => format!("{host}:{port}"),
+            None => host,
+        };
         match self.text.strip_prefix('*') {
             Some(end) => authority.len() > end.len() && authority.ends_with(end),
             None => authority == self.text,
@@ -139,6 +143,9 @@ mod tests {
             "https://evilpush.apple.com.example/a",
             "https://fcm.googleapis.com.example/a",
             "https://fcm.googleapis.com:8443/a",
+            "https://evil.example:.push.apple.com/a",
+            "https://[2001:db8::1].push.apple.com/a",
+            "http://127.0.0.1:.push.apple.com/a",
             "https://fcm.googleapis.com@evil.example/a",
             "https://evil.example/fcm.googleapis.com",
             "http://fcm.googleapis.com/a",
