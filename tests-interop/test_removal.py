@@ -133,6 +133,21 @@ def test_a_browser_gets_nothing_after_its_user_or_its_password_is_replaced(
     assert not world.web.at(f"/old-{cause}")
 
 
+def test_a_postponed_alert_is_not_sent_after_its_user_has_lost_the_role(world: World) -> None:
+    def ended() -> list[str]:
+        page = world.api.call("GET", "/metrics").text
+        return re.findall(r'^meridian_push_messages_total\{result="gone"\} [1-9].*', page, re.M)
+
+    add_user(world.api, "demoted", role="viewer")
+    world.subscribe_browser("demoted", "/broken-demoted")
+    world.api.report("hel", "demoted", alarm="sos")
+    until(lambda: world.web.at("/broken-demoted"))
+    before = ended()
+    world.api.done("PUT", "users/demoted", {"role": "none"})
+    until(lambda: ended() != before)
+    world.api.done("DELETE", "users/demoted")
+
+
 def test_a_session_outlasts_a_password_but_not_its_user(world: World) -> None:
     add_user(world.api, "mover")
     leave_session(world.node, "mover", "phone", "news")

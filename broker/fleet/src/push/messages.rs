@@ -67,9 +67,20 @@ impl Raised {
 pub(super) struct PushMessage {
     pub(super) browser: Arc<PushSubscription>,
     pub(super) text: String,
+    /// The region of its alert; `None` for the number of several.
+    region: Option<String>,
+    audience: FenceAudience,
     pub(super) is_critical: bool,
     /// After this time, the message is worth nothing.
     pub(super) until: Instant,
+}
+
+impl PushMessage {
+    /// Whether a user that sees these regions may have the message.
+    pub(super) fn is_visible(&self, regions: &VisibleRegions) -> bool {
+        let has_region = (self.region.as_ref()).is_none_or(|region| regions.has(region));
+        has_region && !self.audience.excludes(regions)
+    }
 }
 
 /// A subscription, ready to select alerts.
@@ -110,7 +121,11 @@ impl BrowserFilter {
         if number.is_none() {
             single.extend(others);
         }
-        let message = |one: &Raised| self.message(one.content.clone(), one.is_critical, one.until);
+        let message = |one: &Raised| PushMessage {
+            region: Some(one.region.clone()),
+            audience: one.audience.clone(),
+            ..self.message(one.content.clone(), one.is_critical, one.until)
+        };
         single.into_iter().map(message).chain(number).collect()
     }
 
@@ -120,6 +135,8 @@ impl BrowserFilter {
         PushMessage {
             browser: Arc::clone(&self.subscription),
             text: content.to_string(),
+            region: None,
+            audience: FenceAudience::All,
             is_critical,
             until,
         }
@@ -227,6 +244,18 @@ mod tests {
         );
         assert_eq!(texts.len(), 1);
         assert_eq!(texts[0]["alert"]["vehicle"]["name"], "Van 7");
+    }
+
+    #[test]
+    fn a_message_is_visible_only_with_the_regions_of_its_alert_and_its_fence() {
+        let browser = BrowserFilter::new(subscription("https://a.example/1", None).into());
+        let of_tku = FenceAudience::Regions(vec!["tku".to_owned()]);
+        let alerts = [raised("a", "hel", "yard").for_audience(of_tku)];
+        let messages = browser.messages(&alerts, &VisibleRegions::default());
+        for (seen, expected) in [("hel tku", true), ("hel", false), ("tku", false)] {
+            let regions = VisibleRegions::only(seen.split(' ').map(str::to_owned));
+            assert_eq!(messages[0].is_visible(&regions), expected, "{seen}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::clock::wall_ms;
 use meridian_base::log_pace::LogPace;
 use meridian_base::runtime;
 use meridian_node::node::Node;
@@ -130,11 +131,14 @@ impl PushSender {
         services.send(&message.browser, &message.text, left).await
     }
 
-    /// The user may have switched notifications off since.
+    /// The user may have switched notifications off since, or have lost the right to the message.
     fn is_subscribed(&self, message: &PushMessage) -> bool {
-        let known = subscriptions(&self.node);
-        let mut known = known.iter();
-        known.any(|known| known.endpoint == message.browser.endpoint)
+        let (known, browser) = (subscriptions(&self.node), &message.browser);
+        let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
+        (known.iter())
+            .find(|known| known.endpoint == browser.endpoint && known.user == browser.user)
+            .and_then(|known| known.current_regions(&self.node.broker.auth, now_s))
+            .is_some_and(|seen| message.is_visible(&seen))
     }
 
     async fn forget(&self, message: &PushMessage) {
