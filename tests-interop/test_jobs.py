@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from conftest import Broker, configure
 from fleet_api import WAIT_S, call, done, drive, get, running, until, yard
+from tenant_fleet import add_tenant, provider_of_node
 from test_paho import Peer
 from test_vehicles import meridian
 
@@ -241,6 +242,23 @@ def test_a_condition_holds_a_command_back_and_a_gateway_needs_no_device(node: Br
     assert job_command(node, "show", inside, "--state", "waiting").endswith("\tinside\n")
     for peer in gateway, *peers:
         peer.leave()
+
+
+def test_later_devices_count_for_the_limit_of_a_tenant(tmp_path: Path) -> None:
+    def devices() -> int:
+        return sum(job["totals"]["devices"] for job in acme.get("jobs")["data"])
+
+    with provider_of_node(tmp_path) as provider:
+        acme = add_tenant(provider, "acme", "acme:hel")
+        job = {"name": "ring", "target": {"bbox": [24, 59, 26, 61]}, "include_later": True}
+        for _ in range(5):
+            acme.done("POST", "jobs", job)
+        for number in range(2001):
+            provider.report("acme:hel", f"van-{number}")
+        until(lambda: devices() >= 10_000)
+        # Jobs of this size search in every third round.
+        time.sleep(5)
+        assert devices() == 10_000
 
 
 def test_roles_regions_and_limits_refuse_jobs_and_changes_are_audited(node: Broker) -> None:

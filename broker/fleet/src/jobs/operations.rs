@@ -15,7 +15,7 @@ use meridian_queries::questions::QueryFailure;
 
 use super::first_devices::{self, JobDevicesError};
 use super::request::{NewJob, NewJobError};
-use super::room::{self, JobRoomError, JobSize};
+use super::room::{self, JobRoomError};
 use super::roster;
 use super::round::lagging_shards;
 use crate::commands::IdSuffix;
@@ -123,7 +123,7 @@ async fn plan(
         Some(names) => first_devices::listed(node, &job, names).await?,
         None => first_devices::in_target(node, &job).await?,
     };
-    let displaced = room::displaced(sizes(node), job.tenant.as_deref(), devices.len())?;
+    let displaced = room::displaced(room::sizes(node), job.tenant.as_deref(), devices.len())?;
     Ok(PlannedJob {
         job,
         devices,
@@ -159,18 +159,6 @@ pub async fn add(
         Err(TableError::Refused { source, .. }) => Err(JobError::MayBeAdded { id, source }),
         added => Ok(added?),
     }
-}
-
-fn sizes(node: &Node) -> Vec<JobSize> {
-    node.records(Scope::cluster(), |all| {
-        let sizes = all.below::<JobRecord>("").map(|(id, job)| JobSize {
-            id: id.to_owned(),
-            tenant: job.tenant.clone(),
-            devices: roster::count(all, id),
-            is_running: job.is_running(),
-        });
-        sizes.collect()
-    })
 }
 
 /// Cancels a job. A repeated call succeeds, and keeps the time of the first one.

@@ -1,9 +1,14 @@
-//! Decides whether a new job has room, and which ended jobs it displaces.
+//! Decides whether a new job or a later device has room, and which ended jobs a job displaces.
 //!
 //! The limits of a table cannot do that: they count records, and these also count devices. Requests
 //! that add jobs at the same time can exceed a limit.
 
+use meridian_auth::Scope;
 use meridian_cluster::table::largest_owner_first;
+use meridian_node::node::Node;
+
+use super::roster;
+use crate::job_record::JobRecord;
 
 /// Jobs of the provider that run at the same time.
 const RUNNING_MAX: usize = 20;
@@ -33,6 +38,29 @@ pub enum JobRoomError {
     Owner { jobs_max: usize, devices_max: usize },
     #[error("the cluster has no room for another running job: try again later")]
     Cluster,
+}
+
+/// The stored jobs, beginning with the oldest.
+pub(super) fn sizes(node: &Node) -> Vec<JobSize> {
+    node.records(Scope::cluster(), |all| {
+        let sizes = all.below::<JobRecord>("").map(|(id, job)| JobSize {
+            id: id.to_owned(),
+            tenant: job.tenant.clone(),
+            devices: roster::count(all, id),
+            is_running: job.is_running(),
+        });
+        sizes.collect()
+    })
+}
+
+/// The number of devices that may still join the running jobs of `tenant`, or of the provider.
+pub(super) fn for_later_devices(stored: &[JobSize], tenant: Option<&str>) -> usize {
+    let running = stored.iter().filter(|job| job.is_running);
+    let sharing = running.filter(|job| job.tenant.is_some() == tenant.is_some());
+    let own = (sharing.clone()).filter(|job| job.tenant.as_deref() == tenant);
+    let own_max = tenant.map_or(ALL_DEVICES_MAX, |_| DEVICES_OF_TENANT_MAX);
+    let own_room = own_max.saturating_sub(own.map(|job| job.devices).sum());
+    own_room.min(ALL_DEVICES_MAX.saturating_sub(sharing.map(|job| job.devices).sum()))
 }
 
 /// The ids of the jobs that a new one of `tenant` displaces. `stored` begins with the oldest job.
@@ -80,6 +108,20 @@ mod tests {
             is_running: letter.is_uppercase(),
         });
         jobs.collect()
+    }
+
+    #[test]
+    fn later_devices_join_within_the_limits_of_running_jobs() {
+        for (stored, tenant, expected) in [
+            ("AaBP", Some("a"), 2000),
+            ("AA", Some("a"), 0),
+            ("BCDEFG", Some("a"), 2000),
+            ("BCDEFGH", Some("a"), 0),
+            ("PPpA", None, 34_000),
+        ] {
+            let room = for_later_devices(&jobs(stored, 8000), tenant);
+            assert_eq!(room, expected, "{stored} {tenant:?}");
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ use super::conditions::JobConditions;
 use super::shares::{JobOwner, JobWindows, WINDOW_DEVICES, in_turns};
 use super::target::TargetSearch;
 use super::turn::{JobTurn, JobTurnError};
-use super::{due, listeners, progress, roster};
+use super::{due, listeners, progress, room, roster};
 use crate::commands::message;
 use crate::commands::record::{CommandRecord, id_in_job};
 use crate::job_record::JobRecord;
@@ -196,7 +196,8 @@ impl<'a> JobRound<'a> {
         let known = roster::devices(node, &job.id);
         let is_new = |key: &str| key.len() <= roster::ID_BYTES_MAX && !known.contains(key);
         let is_current = |key: &str, states: &DeviceStates| self.knows(key, states);
-        let room = roster::DEVICES_MAX.saturating_sub(known.len());
+        let of_owner = room::for_later_devices(&room::sizes(node), job.tenant.as_deref());
+        let room = of_owner.min(roster::DEVICES_MAX.saturating_sub(known.len()));
         // The devices of a missing shard join after its return.
         let (found, _) = gaps::accept(&job.regions, search.find(room, is_new, is_current)).await;
         let found = found?;
