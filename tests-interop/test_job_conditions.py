@@ -137,6 +137,24 @@ def test_a_command_in_a_session_waits_for_a_new_position_after_the_reconnect(nod
     peer.leave()
 
 
+def test_a_command_that_one_of_two_clients_has_got_is_not_sent_again(node: Broker) -> None:
+    park(node, "double")
+    device = listening(node, "double")
+    device.client.manual_ack_set(True)
+    send(device, "double", fix(0))
+    # This connection is newer than the position, so it withholds the command.
+    time.sleep(1)
+    workshop = Peer(node, "workshop", "5.0")
+    workshop.subscribe("cmd/hel/double/#", 1)
+    job = add(node, "parked", devices=["double"], wait_for_connection=False)
+    command = device.message(WAIT_S)
+    device.silent(4)
+    device.client.ack(command.mid, 1)
+    until(lambda: states(node, job) == {"double": "delivered"})
+    for peer in device, workshop:
+        peer.leave()
+
+
 def test_a_withdrawn_command_never_arrives_and_a_sent_one_is_not_withdrawn(node: Broker) -> None:
     def command(name: str) -> str:
         return f"{path}/{done(node, 'POST', path, {'name': name})['id']}/withdraw"

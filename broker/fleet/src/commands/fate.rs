@@ -19,6 +19,7 @@ use meridian_queries::questions::QueryFailure;
 use super::record::{
     CommandRecipient, CommandRecord, CommandState, device_in_id, id_in_key, of_device,
 };
+use super::subscribers::has_other_client;
 
 /// Devices whose receipts are written at the same time.
 const DEVICES_MAX: usize = 32;
@@ -112,7 +113,10 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), FateError> 
                     && is_to_device(node, command, delivery)
             };
             // Without the record, the device waits in its job again.
-            if let Some(id) = id_in_key(&delivery.key) {
+            if let Some(id) = id_in_key(&delivery.key)
+                && let Some(command) = table.get(id).filter(|command| is_unsent(id, command))
+                && !has_other_client(node, &command, id, &delivery.client_id).await
+            {
                 table.remove_among(&[id.to_owned()], &is_unsent).await?;
             }
         }

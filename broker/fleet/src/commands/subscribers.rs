@@ -45,9 +45,34 @@ pub(crate) fn is_device(node: &Node, command: &CommandRecord, session: &SessionH
     command.is_device(node.broker.auth.cluster(), recipient)
 }
 
+/// Whether another client than this one is connected as the device, and so may have the command.
+pub(super) async fn has_other_client(
+    node: &Node,
+    command: &CommandRecord,
+    record_id: &str,
+    client_id: &str,
+) -> bool {
+    // The id of a CoAP client may lack the name of its tenant.
+    let tenant = node.broker.auth.cluster().tenant_of_region(&command.region);
+    let whole_id = tenant.map(|tenant| tenant.own_id(client_id));
+    let own = [client_id, whole_id.as_deref().unwrap_or(client_id)];
+    let audiences = [Audience::Live, Audience::Queued];
+    let sessions = audiences.map(|audience| subscribers(node, command, record_id, audience));
+    let is_here = sessions.iter().flatten().any(|session| {
+        session.is_online()
+            && !own.contains(&&*session.client_id)
+            && is_device(node, command, session)
+    });
+    is_here || listens_elsewhere(node, command, &own).await
+}
+
 /// Whether the device is connected to another node, and subscribes to the command there. A silent
 /// node does not count, since no command could be withdrawn while one node is down.
-pub(super) async fn listens_elsewhere(node: &Node, command: &CommandRecord) -> bool {
+pub(super) async fn listens_elsewhere(
+    node: &Node,
+    command: &CommandRecord,
+    ignored_clients: &[&str],
+) -> bool {
     let asked = SubscriptionsCall(v1::SearchSubscriptions {
         topics: Some(command.topic()),
         limit: u32::MAX,
@@ -63,6 +88,8 @@ pub(super) async fn listens_elsewhere(node: &Node, command: &CommandRecord) -> b
             user: Some(one.user.as_str()).filter(|user| !user.is_empty()),
             filters: filter.as_slice(),
         };
-        one.node.is_some() && command.is_device(node.broker.auth.cluster(), recipient)
+        one.node.is_some()
+            && !ignored_clients.contains(&one.client_id.as_str())
+            && command.is_device(node.broker.auth.cluster(), recipient)
     })
 }

@@ -124,7 +124,7 @@ async fn waiting_copies<'a>(
 ) -> Result<Vec<UnsentCopy<'a>>, WithdrawError> {
     let live = subscribers(node, command, record_id, Audience::Live);
     let listens_here = live.iter().any(|session| is_device(node, command, session));
-    if listens_here || listens_elsewhere(node, command).await {
+    if listens_here || listens_elsewhere(node, command, &[]).await {
         return Err(WithdrawError::MayBeSent);
     }
     let key = key_of::<CommandRecord>(record_id);
