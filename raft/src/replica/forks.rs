@@ -38,6 +38,7 @@ struct KnownForks {
     /// Whether this node has no other leader than the refused one.
     lacks_leader: bool,
     followed_at: Option<Instant>,
+    led_at: Option<Instant>,
 }
 
 impl Forks {
@@ -107,7 +108,8 @@ impl Forks {
             );
         }
         known.refused = Some(*vote);
-        known.lacks_leader = (known.followed_at).is_none_or(|at| at.elapsed() > LEADER_TIMEOUT);
+        let served_at = known.followed_at.max(known.led_at);
+        known.lacks_leader = served_at.is_none_or(|at| at.elapsed() > LEADER_TIMEOUT);
         true
     }
 
@@ -115,6 +117,13 @@ impl Forks {
     pub(crate) fn follow(&self) {
         let mut known = self.known.lock();
         known.followed_at = Some(Instant::now());
+        known.lacks_leader = false;
+    }
+
+    /// Notes that a member has accepted a message of this node as its leader.
+    pub(crate) fn lead(&self) {
+        let mut known = self.known.lock();
+        known.led_at = Some(Instant::now());
         known.lacks_leader = false;
     }
 

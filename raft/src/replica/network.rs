@@ -191,8 +191,11 @@ impl MemberClient {
         within: Duration,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let body = self.answer(answer, within).await?;
-        messages::append_response_from_wire(&body)
-            .ok_or_else(|| self.unreachable("unexpected answer"))
+        let appended = messages::append_response_from_wire(&body);
+        if matches!(appended, Some(AppendEntriesResponse::Success)) {
+            self.forks.lead();
+        }
+        appended.ok_or_else(|| self.unreachable("unexpected answer"))
     }
 
     async fn ballot(
