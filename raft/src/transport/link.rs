@@ -214,6 +214,11 @@ impl Link {
         self.answers.lock().is_some()
     }
 
+    /// The bytes that a new message of a Raft group would have to wait for.
+    pub(crate) fn queued_raft_bytes(&self) -> usize {
+        self.outgoing.raft.bytes()
+    }
+
     pub(crate) fn close(&self) {
         self.closed.cancel();
     }

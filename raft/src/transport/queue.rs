@@ -41,6 +41,11 @@ pub(crate) fn bounded(frames_max: usize, bytes_max: usize) -> (QueueSender, Rece
 }
 
 impl QueueSender {
+    /// The bytes of the frames in the queue.
+    pub(crate) fn bytes(&self) -> usize {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn push(&self, frame: Bytes) -> Result<(), Full> {
         let length = frame.len();
         let before = self.waiting.fetch_add(length, Ordering::Relaxed);

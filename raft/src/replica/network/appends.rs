@@ -23,6 +23,9 @@ const APPENDS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Timeout of an append, after which it is sent again. The transport detects a dead follower
 /// earlier.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// An append gets a second more for so many bytes in it and before it. All groups share one queue,
+/// and an append that has timed out stays in it, so its repetition would wait even longer.
+const LINK_BYTES_PER_S_MIN: usize = 1 << 20;
 
 /// An append without an answer so far.
 struct Inflight {
@@ -31,6 +34,7 @@ struct Inflight {
     previous: Option<Id>,
     last: Option<Id>,
     bytes: usize,
+    timeout: Duration,
 }
 
 /// Several unanswered appends. Their answers are taken in order.
@@ -72,7 +76,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
             let request = match (&mut self.input, self.inflight.front_mut()) {
                 (Some(input), None) => input.next().await,
                 (Some(input), Some(first)) if room => {
-                    let answered = self.member.appended(&mut first.answer, APPEND_TIMEOUT);
+                    let answered = self.member.appended(&mut first.answer, first.timeout);
                     tokio::select! {
                         biased;
                         answered = answered => return Some(self.settle(answered)),
@@ -80,10 +84,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                     }
                 }
                 (_, Some(first)) => {
-                    let answered = self
-                        .member
-                        .appended(&mut first.answer, APPEND_TIMEOUT)
-                        .await;
+                    let answered = self.member.appended(&mut first.answer, first.timeout).await;
                     return Some(self.settle(answered));
                 }
                 (None, None) => return self.unsent.take().map(Err),
@@ -108,6 +109,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
         };
         let append = self.member.append_to_wire(request);
         let bytes = prost::Message::encoded_len(&append);
+        let transfer_s = (link.queued_raft_bytes() + bytes) / LINK_BYTES_PER_S_MIN;
         let answer = self
             .member
             .request(&link, v1::group_request::Body::Append(append))?;
@@ -122,6 +124,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                 .map(|entry| entry.log_id())
                 .or(request.prev_log_id),
             bytes,
+            timeout: APPEND_TIMEOUT + Duration::from_secs(transfer_s as u64),
         });
         Ok(())
     }
@@ -174,6 +177,43 @@ mod tests {
     use super::super::tests::{absent_member, empty_append, option};
     use super::*;
     use crate::codec::messages::append_response_to_wire;
+    use crate::transport::{FrameReader, Lane};
+
+    #[tokio::test]
+    async fn an_append_behind_those_of_other_groups_gets_the_time_that_they_take() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let member = absent_member(&folder);
+        let reader = FrameReader::new(tokio::io::empty(), Duration::MAX);
+        let (link, _never_sending) = Link::open(reader, tokio::io::sink(), Arc::default());
+        let of_others = v1::frame::Body::Notify(vec![0; APPENDS_INFLIGHT_BYTES_MAX].into());
+        link.send_one_way(Lane::Raft, of_others).expect("queued");
+        let input = futures::stream::iter([empty_append()]);
+        let mut appends = Appends::new(&member, input, option());
+        appends.link = Some(link);
+        let longer = APPEND_TIMEOUT + Duration::from_millis(200);
+        let ended = tokio::time::timeout(longer, appends.next()).await;
+        assert!(ended.is_err(), "it has given up");
+    }
+
+    #[tokio::test]
+    async fn a_node_that_has_just_led_does_not_lack_a_leader_when_it_refuses_another_one() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (member, refused) = (absent_member(&folder), empty_append().vote);
+        assert!(member.forks.refuses(&refused, |_| true));
+        assert!(member.forks.refused_leader().is_some());
+        let input = futures::stream::iter([empty_append()]);
+        let mut appends = Appends::new(&member, input, option());
+        appends.link = Some(Link::simulated(Box::new(|_, answer| {
+            let body = Some(append_response_to_wire(&AppendEntriesResponse::Success));
+            let success = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
+            answer.send(success).is_ok()
+        })));
+        assert!(matches!(appends.next().await, Some(Ok(Ok(_)))));
+        assert_eq!(member.forks.refused_leader(), None);
+        assert!(member.forks.refuses(&refused, |_| true));
+        assert_eq!(member.forks.refused_leader(), None);
+        assert!(!member.forks.has_followed_lately(), "it may be dropped");
+    }
 
     #[tokio::test]
     async fn the_appends_before_one_that_finds_the_queue_full_get_their_answers() {
