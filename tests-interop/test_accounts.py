@@ -285,6 +285,18 @@ def test_the_sessions_of_a_removed_user_do_not_return_with_its_hash(node: Node) 
     assert status_of(node, "devices", former) == 401
 
 
+def test_the_sessions_of_a_removed_user_do_not_return_with_a_later_role(node: Node) -> None:
+    meridian(node, "user", "add", "later", "--file", "later.toml", typed="always the same\n")
+    sessions = []
+    for _ in range(2):
+        meridian(node, "user", "import", "later.toml", token=ADMIN)
+        api(node, "PUT", "users/later", {"role": "viewer"}, ADMIN)
+        sessions.append(session(node, "later", "always the same"))
+        statuses = [status_of(node, "devices", one) for one in sessions]
+        assert statuses == [401] * (len(sessions) - 1) + [200]
+        api(node, "DELETE", "users/later", token=ADMIN, status=204)
+
+
 def test_a_foreign_hash_is_replaced_while_its_user_stays_connected(node: Node) -> None:
     user = {"password_hash": foreign_hash("as before"), "role": "viewer"}
     assert api(node, "PUT", "users/moved", user, ADMIN)["imported_hash"]

@@ -13,8 +13,7 @@ pub struct ClusterUser {
     /// The hash of the password.
     pub hash: Arc<str>,
     /// Random. Identifies a password that came with the hash of another product, also after that
-    /// hash is replaced. For a user with a role, it tells this password from an earlier one with
-    /// the same hash.
+    /// hash is replaced. It also tells this password from an earlier one with the same hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_id: Option<Arc<str>>,
     /// Role and regions in the HTTP API. A user without them may not use it.

@@ -102,8 +102,9 @@ impl WantedUser {
         let hash = self.hash.as_ref().or(former.map(|former| &former.hash))?;
         let kept_grant = || former.and_then(|former| former.grant.clone());
         let grant = self.grant.clone().unwrap_or_else(kept_grant);
-        // The sessions of the API that have ended must not return with an imported hash.
-        let needs_id = password::is_foreign(hash) || grant.is_some() && !is_in_file;
+        // The sessions of the API that have ended must not return with an imported hash. A user
+        // may get its role later, and a new id would then end its connections.
+        let needs_id = password::is_foreign(hash) || !is_in_file;
         let password_id = match former {
             Some(former) if former.hash == *hash => former.password_id.clone(),
             _ => needs_id.then(|| URL_SAFE_NO_PAD.encode(random::<16>()).into()),
