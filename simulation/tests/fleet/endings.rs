@@ -6,7 +6,7 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_shard::log::Tick;
 use meridian_shard::log::command::Body;
 use meridian_simulation::clients::{Client, Received, connect_packet, publish_packet};
-use meridian_simulation::layout::{Layout, THREE_NODES};
+use meridian_simulation::layout::{FIVE_NODES, Layout, THREE_NODES};
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 
 use super::Fleet;
@@ -128,5 +128,39 @@ fn the_end_of_a_connection_is_recorded_although_the_queue_was_full_for_long() {
         state.carrying_runs().next().is_none()
     };
     assert!(wait(&sim, 20 * SECOND, is_reported));
+    cluster.end();
+}
+
+#[test]
+fn a_node_without_a_replica_reports_the_end_of_a_connection_after_a_long_outage() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = environment_with(&sim, Layout::with_shares(&["eu"]));
+    let fleet = Fleet::connect(environment, 0, FIVE_NODES, SECOND);
+    let cluster = &fleet.environment.cluster;
+    let recorded = |id: u64| {
+        let node = cluster.node(id).unwrap();
+        let state = node.shards.named("eu").unwrap().replica();
+        state.map(|state| state.carrying_runs().count())
+    };
+    let (replicas, light): (Vec<u64>, Vec<u64>) =
+        FIVE_NODES.iter().partition(|id| recorded(**id).is_some());
+    let (stays, lost) = (replicas[0], &replicas[1..]);
+    let van = fleet.add_device(light[0]);
+    assert!(wait(&sim, SECOND, || recorded(stays) == Some(1)));
+    lost.iter().for_each(|node| cluster.crash(*node));
+    let node = cluster.node(light[0]).unwrap();
+    let filler = async move {
+        let shard = node.shards.named("eu").unwrap();
+        for _ in 0..20_000 {
+            shard.submit(Body::Tick(Tick::default())).await;
+        }
+    };
+    let _filling = call(&sim, light[0], async { runtime::spawn(filler) });
+    fleet.run(5 * SECOND);
+    van.cut();
+    fleet.run(60 * SECOND);
+    lost.iter().for_each(|node| cluster.start(*node));
+    assert!(wait(&sim, 40 * SECOND, || recorded(stays) == Some(0)));
     cluster.end();
 }

@@ -415,7 +415,8 @@ impl Shard {
     }
 
     /// Time since this node has last learned the outcome of one of its commands or fixes.
-    pub(crate) fn time_without_progress(&self) -> Duration {
+    #[must_use]
+    pub fn time_without_progress(&self) -> Duration {
         self.machine.unapplied.time_without_progress()
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_base::runtime;
@@ -40,6 +40,8 @@ pub(super) struct ConnectionDevices {
     latest: BTreeMap<Box<str>, ShardIndex>,
     /// The region of the last message, for each remembered device that has no state.
     stateless: BTreeMap<Box<str>, Box<str>>,
+    /// When the first fix came.
+    first_fix_at: Option<Instant>,
 }
 
 impl ConnectionDevices {
@@ -80,6 +82,7 @@ impl ConnectionDevices {
 
     /// A fix of `device` goes to `shard`.
     pub(super) fn note(&mut self, shard: ShardIndex, device: &str) {
+        self.first_fix_at.get_or_insert_with(runtime::now);
         if let Some(latest) = self.latest.get_mut(device) {
             *latest = shard;
         }
@@ -177,6 +180,7 @@ async fn leave_later(
     };
     let (Ok(places) | Err(places)) =
         runtime::retry_until(deadline, OFFLINE_REPORT_DELAY, search).await;
+    let first_fix_at = devices.first_fix_at.unwrap_or_else(runtime::now);
     for of_shard in with_present_shards(devices.known, places).chunk_by(|(a, _), (b, _)| a == b) {
         let left = log::DevicesLeft {
             carrier: Some(carrier),
@@ -190,13 +194,13 @@ async fn leave_later(
         let noted = of_shard[0].0;
         let successor_shards = broker.shards.map().successor_shards(noted);
         for shard in std::iter::once(noted).chain(successor_shards) {
-            report(&broker, broker.shards.get(shard), &left).await;
+            report(&broker, broker.shards.get(shard), &left, first_fix_at).await;
         }
     }
 }
 
 /// Submits `left`, also if the queue of the shard is full while its log stands still for a time.
-async fn report(broker: &Broker, shard: &Shard, left: &log::DevicesLeft) {
+async fn report(broker: &Broker, shard: &Shard, left: &log::DevicesLeft, first_fix_at: Instant) {
     let command = || log::command::Body::DevicesLeft(left.clone());
     let deadline = runtime::now() + REPORT_TIMEOUT;
     while !broker.references.is_stopping.load(Ordering::Acquire) {
@@ -210,7 +214,8 @@ async fn report(broker: &Broker, shard: &Shard, left: &log::DevicesLeft) {
         }
         // The clients of a shard that is down come and go, and their reports would pile up. Few of
         // their connections are recorded, but each of those would hide all later losses.
-        if (shard.is_down() || runtime::now() >= deadline) && !is_recorded(shard, left) {
+        let is_overdue = shard.is_down() || runtime::now() >= deadline;
+        if is_overdue && !may_be_recorded(shard, left, first_fix_at) {
             return tracing::debug!(
                 shard = shard.name,
                 "Could not report the end of a connection"
@@ -224,10 +229,16 @@ async fn report(broker: &Broker, shard: &Shard, left: &log::DevicesLeft) {
     }
 }
 
-/// Whether this node's replica of `shard` has the connection of `left`. False without a replica.
-fn is_recorded(shard: &Shard, left: &log::DevicesLeft) -> bool {
-    let state = shard.replica().filter(|_| !shard.is_removed());
-    state.zip(left.carrier).is_some_and(|(state, carrier)| {
+/// Whether `shard` may have the connection of `left`. Without a replica, this node knows only
+/// whether the shard has answered since the first fix of that connection.
+fn may_be_recorded(shard: &Shard, left: &log::DevicesLeft, first_fix_at: Instant) -> bool {
+    if shard.is_removed() {
+        return false;
+    }
+    let Some(state) = shard.replica() else {
+        return shard.time_without_progress() <= runtime::since(first_fix_at);
+    };
+    left.carrier.is_some_and(|carrier| {
         (left.devices.iter()).any(|device| state.records_carrier(device, &carrier))
     })
 }
