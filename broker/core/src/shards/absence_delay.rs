@@ -56,8 +56,12 @@ pub struct ReportedDelays {
 
 impl ReportedDelays {
     /// Takes the delays of the nodes that serve now. Returns the longest one that counts.
-    pub fn longest_ms(&mut self, now_ms: BTreeMap<NodeId, u32>, settings: &log::Settings) -> u32 {
-        let last_ms = std::mem::replace(&mut self.last_ms, now_ms).into_iter();
+    pub fn longest_ms(
+        &mut self,
+        delays_ms: BTreeMap<NodeId, u32>,
+        settings: &log::Settings,
+    ) -> u32 {
+        let last_ms = std::mem::replace(&mut self.last_ms, delays_ms).into_iter();
         let gone = last_ms.filter(|(node, _)| !self.last_ms.contains_key(node));
         (self.orphaned_ms).extend(gone.map(|(_, delay_ms)| (delay_ms, runtime::now())));
         let allowed = allowed_silence(settings);
