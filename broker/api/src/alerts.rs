@@ -184,6 +184,9 @@ pub(crate) async fn find(
         }
         let mut shown = filter.json(alert)?;
         shown["acknowledged"] = json!(acknowledged.map(acknowledgements::shown));
+        if matches!(event.body, Some(log::event::Body::Correction(_))) {
+            shown["late"] = json!(true);
+        }
         Some((alert.ts_ms, shown))
     };
     history::page(api, parameters, scope, rows, limit, pick).await

@@ -222,6 +222,8 @@ fn a_missed_visit_reaches_a_program_that_polls_and_counts_in_its_own_region() {
         let news = all(&broker, &format!("alerts?fence=depot&cursor={next}"));
         each(&news, "ts") == [truck.ts(65), truck.ts(71)]
     });
+    let news = all(&broker, &format!("alerts?fence=depot&cursor={next}"));
+    assert_eq!(each(&news, "late"), [true, true]);
     for filter in ["fence=depot", "fence=depot&device=truck"] {
         let stays = |region| all(&broker, &format!("figures?{filter}&region={region}"));
         broker.until("the stay", || each(&stays("hel"), "stay_s") == [360]);

@@ -855,6 +855,7 @@ export interface components {
       dwell_ms?: number;
       event_id: string;
       fence?: components['schemas']['AlertFence'];
+      late?: boolean;
       limit_mps?: number;
       offset: number;
       position?: components['schemas']['Fix'];

@@ -176,6 +176,18 @@ it('without a socket, corrections are found in the history', async () => {
   expect(session.alertsLogSinceMs.get()).toBeNull();
 });
 
+it('without a socket, a missed alert is no news either', async () => {
+  const [session, onAlerts] = [new Session(), vi.fn()];
+  session.whenAlerted(onAlerts);
+  const missed = { ...entered('hel-9', NOW - 9000), late: true };
+  answers['devices'] = () => list([device('van', NOW)]);
+  answers['alerts'] = () => list(asked.at(-1)!.includes('cursor=') ? [missed] : []);
+  await run(session, 5000);
+  expect(session.alerts.get()).toEqual([missed]);
+  expect(onAlerts).not.toHaveBeenCalled();
+  expect(session.fleet.get('van')?.fences).toEqual([]);
+});
+
 it('a burst of late positions of the open vehicle changes its past now, and when judged', async () => {
   const session = new Session();
   const deliver = await live(session);

@@ -298,11 +298,13 @@ export class Session {
     const uncorrected = alerts.filter(({ event_id }) => !this.corrected.has(event_id));
     const { all, added } = merge(this.events, uncorrected);
     if (!added.length) return;
+    // A missed alert is a correction, also if the cursor brings it.
+    const current = added.filter(({ late }) => !late);
     // With a socket, the fleet may have a later state than the alerts of the cursor.
-    if (this.link.get() !== 'live') this.fleet.addAlerts(added);
+    if (this.link.get() !== 'live') this.fleet.addAlerts(current);
     this.setEvents(all);
-    if (!areNew) return;
-    const news = withoutVisits(added, this.fences.get());
+    if (!areNew || !current.length) return;
+    const news = withoutVisits(current, this.fences.get());
     this.critical.add(news);
     this.onNewAlerts(news);
   }

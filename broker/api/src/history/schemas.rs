@@ -157,6 +157,11 @@ pub(crate) struct AlertAnswer {
     /// Null if the alert is open. Only in answers of this API.
     #[serde(skip_serializing_if = "Option::is_none")]
     acknowledged: Option<Acknowledged>,
+    /// Only among the new alerts after `meta.next`: late positions have revealed this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    #[graphql(skip)]
+    late: Option<bool>,
 }
 
 /// The fence of an alert, as it was at that time.
