@@ -439,6 +439,10 @@ def test_a_fence_leads_to_its_vehicles_in_each_language_and_in_feet(node, open_p
     page.get_by_role("link", name="1 vehicle is inside").click()
     expect(page.get_by_role("option")).to_contain_text(["ferry-1"])
     expect(page.get_by_role("option")).to_have_count(1)
+    page.go_back()
+    page.get_by_label("Radius, feet").fill("")
+    page.keyboard.type("500")
+    expect(page.get_by_label("Radius, feet")).to_have_value("500")
 
 
 def test_the_map_links_to_its_owner_and_says_why_its_tiles_fail(tmp_path, open_page):

@@ -6,7 +6,15 @@ import { MEASURES, type Units } from '../i18n/format';
 import type { Translate } from '../i18n/text';
 import { useWords } from '../settings';
 import { FenceGroups } from './FenceGroups';
-import { BUFFER_M, type Draft, RADIUS_M, type Schedule, type Shape, zoneOf } from './draft';
+import {
+  BUFFER_M,
+  type Draft,
+  RADIUS_M,
+  type Schedule,
+  type Shape,
+  hoursOf,
+  zoneOf,
+} from './draft';
 import type { Mistake } from './mistake';
 
 interface Props {
@@ -117,7 +125,7 @@ export function Rules({ draft, id, proposed, shape, mistake, onChange }: Props) 
   const size = (key: 'radius_m' | 'buffer_m', usual: number) => (
     <NumberField
       {...fields[key]}
-      value={properties[key] ?? usual}
+      value={key in properties ? properties[key] : usual}
       error={errorOf(key)}
       onChange={(value) => set(key, value, true)}
     />
@@ -207,7 +215,7 @@ function Lists({ draft: { properties }, errorOf, set }: ListsProps) {
           <textarea
             {...attributes}
             rows={2}
-            value={(schedule?.hours ?? []).join('\n')}
+            value={(hoursOf(schedule) ?? []).join('\n')}
             onChange={({ target }) => {
               const hours = kept(toList(target.value, /\n/));
               set('schedule', hours && { time_zone: zone, hours });

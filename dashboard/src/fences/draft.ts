@@ -78,6 +78,12 @@ export interface Schedule {
 export const zoneOf = (schedule: Schedule | undefined, local: string): string =>
   schedule ? (schedule.time_zone ?? 'UTC') : local;
 
+/** Null unless the hours are a list of texts. The node keeps any other value without effect. */
+export function hoursOf(schedule: Schedule | null | undefined): string[] | null {
+  const hours = schedule?.hours;
+  return Array.isArray(hours) && hours.every((one) => typeof one === 'string') ? hours : null;
+}
+
 /** A list as it was typed, which may have spaces around commas, or end with an empty line. */
 const tidy = (list: string[]) => list.map((part) => part.trim()).filter(Boolean);
 
@@ -87,17 +93,19 @@ function withTidyLists(properties: Record<string, unknown>): Record<string, unkn
     if (Array.isArray(tidied[name])) tidied[name] = tidy(tidied[name]);
   }
   const schedule = tidied['schedule'] as Schedule | null | undefined;
-  if (schedule?.hours) tidied['schedule'] = { ...schedule, hours: tidy(schedule.hours) };
+  const hours = hoursOf(schedule);
+  if (hours) tidied['schedule'] = { ...schedule, hours: tidy(hours) };
   return tidied;
 }
 
-/** The GeoJSON of a draft, with no empty property. */
+/** The GeoJSON of a draft, without the properties that its user has left empty. */
 export function toFence(draft: Draft): Fence {
-  const isGiven = ([, value]: [string, unknown]) =>
-    value !== '' &&
-    value !== null &&
-    value !== undefined &&
-    !(Array.isArray(value) && !value.length);
+  const isEmpty = (value: unknown) =>
+    value === '' || value === null || (Array.isArray(value) && !value.length);
+  const isStored = (name: string, value: unknown) =>
+    JSON.stringify(value) === JSON.stringify(draft.stored?.properties?.[name]);
+  const isGiven = ([name, value]: [string, unknown]) =>
+    value !== undefined && (!isEmpty(value) || isStored(name, value));
   const properties = withTidyLists(draft.properties);
   return {
     ...draft.stored,

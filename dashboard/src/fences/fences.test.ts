@@ -37,6 +37,18 @@ describe('a draft', () => {
     expect(toFence(draft)).toEqual(yard);
   });
 
+  it('keeps the empty properties of another program', () => {
+    const fence = { ...yard, properties: { name: 'Yard', owner: null, note: '', tags: [] } };
+    expect(toFence(draftOf(fence))).toEqual(fence);
+  });
+
+  it('keeps hours that are no list of texts, as the node does', () => {
+    for (const hours of ['Mon-Fri 07:00-18:00', [7, 18], { mon: '7-18' }]) {
+      const fence = { ...yard, properties: { schedule: { hours } } };
+      expect(toFence(draftOf(fence))).toEqual(fence);
+    }
+  });
+
   it('has lists without the spaces and empty lines that were typed', () => {
     const draft = draftOf(yard);
     draft.properties['devices'] = ['truck-1 ', 'truck-2', ''];

@@ -2,7 +2,7 @@ import { afterEach, expect, it, vi } from 'vitest';
 
 import { Fleet } from '../fleet/fleet';
 import { translator } from '../i18n/text';
-import { bodyOf, put, trialWords } from './trial';
+import { bodyOf, exactBodyOf, put, trialWords } from './trial';
 
 const t = translator('en');
 const fence = {
@@ -23,6 +23,14 @@ fleet.describe(new Map([['3520940', { device: '3520940', name: 'Truck 7' }]]));
 const { nameOf } = fleet;
 
 afterEach(() => vi.unstubAllGlobals());
+
+it('a stored fence keeps all digits of its long numbers', async () => {
+  const cards = '[89445012345678901234,89445012345678901235]';
+  const stored = JSON.stringify(fence).replace('{}', `{"cards":${cards}}`);
+  vi.stubGlobal('sessionStorage', { getItem: () => null });
+  vi.stubGlobal('fetch', async () => new Response(stored));
+  expect((await exactBodyOf(JSON.parse(stored))).body).toContain(cards);
+});
 
 it('a trial names the vehicles that would enter and leave', () => {
   const devices = [device('3520940', ['a'], []), device('Van 2', [], ['a'])];

@@ -2,10 +2,11 @@
 //
 // draft or file ─► dry run of the API ─► **trial** ─► words, or the place of a mistake
 
-import { Refused, call } from '../api/client';
+import { Refused, call, download, segment } from '../api/client';
 import type { Fence, FencesPut, Trial } from '../api/types';
 import type { Fleet } from '../fleet/fleet';
 import type { Translate } from '../i18n/text';
+import { idOf } from './draft';
 import { type Mistake, locate } from './mistake';
 
 const NAMES_MAX = 6;
@@ -29,6 +30,24 @@ export const bodyOf = (fence: Fence): Put => ({
   body: JSON.stringify({ type: 'FeatureCollection', features: [fence] }),
   fences: [fence],
 });
+
+/** The texts and the numbers of JSON. */
+const TOKENS = /"(?:[^"\\]|\\.)*"|-?\d[\d.e+-]*/gi;
+const isLong = (token: string) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
+
+/** The body for a stored fence. JavaScript rounds long numbers, so they get their digits back. */
+export async function exactBodyOf(fence: Fence): Promise<Put> {
+  const wanted = bodyOf(fence);
+  const body = wanted.body as string;
+  if (!body.match(TOKENS)!.some(isLong)) return wanted;
+  const stored = await (await download(`fences/${segment(idOf(fence))}`)).text();
+  const exact = stored.match(TOKENS)!.filter(isLong);
+  const restore = (token: string) => {
+    const at = exact.findIndex((one) => Number(one) === Number(token));
+    return at < 0 ? token : exact.splice(at, 1)[0]!;
+  };
+  return { ...wanted, body: body.replace(TOKENS, restore) };
+}
 
 /** Puts fences, or only asks what that would change. A mistake is a result, and no failure. */
 export async function put(wanted: Put, isDry: boolean, signal?: AbortSignal): Promise<Outcome> {

@@ -12,7 +12,7 @@ import { messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { otherChange } from './conflict';
 import { BUFFER_M, type Draft, type Shape, idOf, proposedName, slug, toFence } from './draft';
-import { type Outcome, bodyOf, put } from './trial';
+import { type Outcome, bodyOf, exactBodyOf, put } from './trial';
 import { useDrawing } from './useDrawing';
 
 /** Time after the last change before the node is asked what it would do. */
@@ -67,7 +67,8 @@ export function useDraft(initial: Draft, shape: Shape, isCarried: boolean) {
         else session.refreshAll();
         throw new Error(t(draft.id ? 'fence.changed' : 'fence.taken'));
       }
-      const { mistake } = await put(bodyOf(wanted), false);
+      const body = draft.stored ? await exactBodyOf(wanted) : bodyOf(wanted);
+      const { mistake } = await put(body, false);
       if (mistake) throw new Error(mistake.detail);
       close();
     } catch (problem) {
