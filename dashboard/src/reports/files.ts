@@ -35,11 +35,11 @@ const amountOf = (value: number, measure: Measure, words: Words): number =>
 
 /**
  * Devices choose their own names, and spreadsheets run a field that begins like a formula. An
- * apostrophe makes it a text. Some spreadsheets divide lines at semicolons, so each part counts.
+ * apostrophe makes it a text. A spreadsheet may use another separator, so each part counts.
  */
 function csvText(text: string): string {
   const isCoordinates = /^-?[\d.]+, -?[\d.]+$/.test(text);
-  const harmless = isCoordinates ? text : text.replace(/(?<=^|[;\t\r\n])(?=[\s"]*[=+\-@])/g, "'");
+  const harmless = isCoordinates ? text : text.replace(/(?<=^|[,;\t\r\n])(?=[\s"]*[=+\-@])/g, "'");
   return `"${harmless.replaceAll('"', '""')}"`;
 }
 

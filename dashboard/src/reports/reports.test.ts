@@ -167,6 +167,11 @@ it.each([
   expect(await csvOf(VAN, { ...WORDS, units: 'metric', locale }).text()).toContain(numbers);
 });
 
+it('CSV with semicolons has no formula for a spreadsheet that divides at commas', async () => {
+  const table = tableOf(read(''), vanReport('a,=2*3,b'), VIEW);
+  expect(await csvOf(table, { ...WORDS, locale: 'de' }).text()).toContain(`"a,'=2*3,b"`);
+});
+
 it('XLSX has a filter and sums, and keeps a text that looks like an escape', async () => {
   const table = tableOf(read(''), vanReport('a_x000D_x000a_'), VIEW);
   const book = await xlsxOf(table, ['b_x0041_'], { ...WORDS, units: 'metric' });

@@ -179,7 +179,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Devices choose their own names, and spreadsheets run a field that begins like a formula. An
-/// apostrophe makes it a text. Some spreadsheets divide lines at semicolons, so each part counts.
+/// apostrophe makes it a text. A spreadsheet may use another separator, so each part counts.
 fn without_formula(text: &str) -> String {
     let numbers = text.split_once(", ");
     if numbers.is_some_and(|(lat, lon)| lat.parse::<f64>().and(lon.parse::<f64>()).is_ok()) {
@@ -190,7 +190,7 @@ fn without_formula(text: &str) -> String {
         let is_formula = bare.starts_with(['=', '+', '-', '@']);
         format!("{}{part}", if is_formula { "'" } else { "" })
     };
-    let parts = text.split_inclusive([';', '\t', '\r', '\n']);
+    let parts = text.split_inclusive([',', ';', '\t', '\r', '\n']);
     parts.map(harmless).collect()
 }
 
@@ -201,6 +201,7 @@ mod tests {
     #[test]
     fn a_name_is_no_formula_and_no_markup() {
         assert_eq!(without_formula("=1+1;\"@a;b"), "'=1+1;'\"@a;b");
+        assert_eq!(without_formula("a,=2*3,b"), "a,'=2*3,b");
         assert_eq!(
             without_formula("-33.90000, -70.60000"),
             "-33.90000, -70.60000"
