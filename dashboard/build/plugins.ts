@@ -36,9 +36,13 @@ export function serviceWorker(source: string, publicFiles: string[]): Plugin {
       order: 'post',
       async handler(_, bundle) {
         const hash = createHash('sha256');
+        const hashes: Record<string, string> = {};
         for (const name of Object.keys(bundle).sort()) {
           const file = bundle[name]!;
-          hash.update(name).update(file.type === 'chunk' ? file.code : file.source);
+          const content = file.type === 'chunk' ? file.code : file.source;
+          hash.update(name).update(content);
+          if (/\.(js|css)$/.test(name))
+            hashes[`/${name}`] = `sha256-${createHash('sha256').update(content).digest('base64')}`;
         }
         for (const name of publicFiles) hash.update(readFileSync(`public/${name}`));
         const files = [...Object.keys(bundle), ...publicFiles]
@@ -48,6 +52,7 @@ export function serviceWorker(source: string, publicFiles: string[]): Plugin {
         const text = await oneFile(source, {
           "'VERSION'": JSON.stringify(hash.digest('hex').slice(0, 16)),
           "['FILES']": JSON.stringify(['/', ...files]),
+          "{ FILES: 'HASH' }": JSON.stringify(hashes),
         });
         this.emitFile({ type: 'asset', fileName: 'service-worker.js', source: text });
       },

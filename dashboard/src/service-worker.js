@@ -2,19 +2,23 @@
 // while the page is closed.
 //
 // Requests to the API are not touched: the page sends them with the token of its session.
-// The build replaces the two constants, and makes one file of this one and its imports.
+// The build replaces the three constants, and makes one file of this one and its imports.
 
 import { noticeOfPushed } from './alerts/pushed';
 
 const VERSION = 'VERSION';
 const FILES = ['FILES'];
+/** During an upgrade, a load balancer may bring files of another release. None may be kept. */
+const HASHES = { FILES: 'HASH' };
 const CACHE = `meridian-${VERSION}`;
 /** How long the node may take to send the page before the kept one opens. */
 const PAGE_MAX_MS = 3000;
 
 self.addEventListener('install', (event) => {
   // `reload`: not from the HTTP cache, which may have files of the version before.
-  const requests = FILES.map((file) => new Request(file, { cache: 'reload' }));
+  const requests = FILES.map(
+    (file) => new Request(file, { cache: 'reload', integrity: HASHES[file] }),
+  );
   event.waitUntil(caches.open(CACHE).then((cache) => cache.addAll(requests)));
 });
 

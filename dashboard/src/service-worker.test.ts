@@ -29,3 +29,19 @@ it('a click on a notification opens the page, and not another document of the no
   expect(page.postMessage).toHaveBeenCalledWith({ hash: '#/alerts/hel-7' });
   expect(metrics.focus).not.toHaveBeenCalled();
 });
+
+it('only the files of its own release are kept', async () => {
+  const handlers: Record<string, (event: object) => void> = {};
+  vi.stubGlobal('self', {
+    addEventListener: (name: string, handler: (event: object) => void) => {
+      handlers[name] = handler;
+    },
+  });
+  const request = vi.fn();
+  vi.stubGlobal('Request', request);
+  vi.stubGlobal('caches', { open: async () => ({ addAll: () => undefined }) });
+  vi.resetModules();
+  await import('./service-worker.js' as string);
+  handlers['install']!({ waitUntil: () => undefined });
+  expect(request).toHaveBeenCalledWith('FILES', { cache: 'reload', integrity: 'HASH' });
+});
