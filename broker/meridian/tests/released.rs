@@ -30,7 +30,13 @@ fn assert_history_is_taken_over(node: &Broker, expected: &Value) {
         .map(|device| format!("devices/{device}/track?limit=10000"));
     for path in tracks.chain(["alerts?type=geofenceEnter".to_owned()]) {
         let [logged, stored] = [format!("{path}&cursor={from_the_start}"), path].map(|path| {
-            let events = node.get(&path)["data"].as_array().unwrap().clone();
+            let mut events = node.get(&path)["data"].as_array().unwrap().clone();
+            // Only a cursor marks the missed alerts.
+            if path.starts_with("alerts") && path.contains("cursor=") {
+                let alerts = events.iter_mut().filter_map(Value::as_object_mut);
+                let mut marks = alerts.filter_map(|alert| alert.remove("late"));
+                assert!(marks.all(|mark| mark == true));
+            }
             events.iter().map(Value::to_string).collect::<BTreeSet<_>>()
         });
         assert_eq!(stored, logged);
