@@ -1,0 +1,245 @@
+//! Puts commands and fixes into the queues of a shard, and waits for their outcome.
+//!
+//! `connection, service ─► **submit** ─► queue ─► pipeline, fixes`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_base::runtime;
+use meridian_raft::Attachment;
+use meridian_shard::{Reply, log};
+use tokio::sync::oneshot;
+
+use super::fixes_queue::FixesPublish;
+use super::proposal::{CommandRefusal, Proposal, Waiter};
+use super::queue::{CommandQueue, QueueSlot};
+use super::{COMMAND_TIMEOUT, QUEUE_TIMEOUT, Shard, overload, room_waits};
+
+/// Waiting commands from which a shard has a [backlog](Shard::has_backlog).
+const BACKLOG_MIN: usize = 128;
+
+impl Shard {
+    /// Proposes a command and waits until it is applied here.
+    ///
+    /// # Errors
+    /// [`CommandRefusal`].
+    pub async fn propose(&self, command: log::command::Body) -> Result<Reply, CommandRefusal> {
+        self.propose_from(None, command).await
+    }
+
+    /// Proposes a command that must not be applied after commands of a newer connection than
+    /// `connection`.
+    pub async fn propose_from(
+        &self,
+        connection: Option<log::Connection>,
+        command: log::command::Body,
+    ) -> Result<Reply, CommandRefusal> {
+        if !self.gate.takes_commands() {
+            return Err(CommandRefusal::Unavailable);
+        }
+        let (changes_excerpt, had_replica) = (self.changes_excerpt(&command), self.has_replica());
+        let (sender, receiver) = oneshot::channel();
+        self.submit_with(Box::new(Proposal {
+            command,
+            connection,
+            waiter: Waiter::Reply(sender),
+        }))
+        .await;
+        let reply = match runtime::timeout(COMMAND_TIMEOUT, receiver).await {
+            Ok(Ok(reply)) => reply?,
+            Ok(Err(_)) => return Err(CommandRefusal::Unavailable),
+            Err(_) => return Err(CommandRefusal::Unknown),
+        };
+        let is_shown = !changes_excerpt
+            || had_replica && self.has_replica()
+            || Box::pin(self.show_own_commands()).await;
+        is_shown.then_some(reply).ok_or(CommandRefusal::Unknown)
+    }
+
+    /// Appends an entry that other shards get, too, if this node leads. The entry has no origin, so
+    /// its commands must do no harm if they are applied twice.
+    pub(crate) async fn propose_attached(
+        &self,
+        entry: Arc<Attachment>,
+    ) -> Result<(), CommandRefusal> {
+        if !self.gate.takes_commands() {
+            return Err(CommandRefusal::Unavailable);
+        }
+        let appended = self.leader.append_with(Bytes::new(), Some(entry)).await;
+        appended.map_err(|_| CommandRefusal::Unknown)
+    }
+
+    /// Proposes a command without waiting for its outcome.
+    pub async fn submit(&self, command: log::command::Body) {
+        self.submit_with(Box::new(Proposal {
+            command,
+            connection: None,
+            waiter: Waiter::None,
+        }))
+        .await;
+    }
+
+    /// Submits a command if there is room for it; returns it otherwise.
+    pub fn try_submit(&self, proposal: Box<Proposal>) -> Result<(), Box<Proposal>> {
+        let bytes = proposal.command.encoded_len();
+        self.proposals.try_send(proposal, bytes)
+    }
+
+    /// Submits a command. Waits while the shard's queue is full, which creates back-pressure down
+    /// to the client's socket. If the log stands still for long, for example without a leader,
+    /// the command is refused and this returns false.
+    pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
+        let bytes = proposal.command.encoded_len();
+        match self.wait_for_room(&self.proposals, bytes, 0).await {
+            Ok(Some(place)) => {
+                place.send(proposal);
+                true
+            }
+            // The waiter's channel closes with the proposal.
+            Ok(None) => false,
+            Err(_) => {
+                let refused = Err(CommandRefusal::Unavailable);
+                proposal.waiter.answer(refused, &self.admission);
+                false
+            }
+        }
+    }
+
+    /// Waits for room in `queue` as long as the log makes progress. A refusal would end the
+    /// connection of the client, whose return would add to the load.
+    async fn wait_for_room<'a, T>(
+        &self,
+        queue: &'a CommandQueue<T>,
+        bytes: usize,
+        credits: u8,
+    ) -> Result<Option<QueueSlot<'a, T>>, runtime::TimedOut> {
+        if let Some(slot) = queue.try_reserve(bytes, credits) {
+            return Ok(Some(slot));
+        }
+        let (begun, reserved) = (runtime::now(), queue.reserve(bytes, credits));
+        let slot = self
+            .timeout_without_progress(QUEUE_TIMEOUT, reserved)
+            .await?;
+        if runtime::since(begun) >= overload::QUEUE_LATENCY_MAX {
+            self.machine.unapplied.note_long_wait();
+        }
+        Ok(slot)
+    }
+
+    /// Runs `work`, which waits for this shard. A slow log only delays it.
+    ///
+    /// # Errors
+    /// [`runtime::TimedOut`] if the log has answered no command of this node during `timeout`.
+    pub async fn timeout_without_progress<T>(
+        &self,
+        timeout: Duration,
+        work: impl Future<Output = T>,
+    ) -> Result<T, runtime::TimedOut> {
+        let mut work = std::pin::pin!(work);
+        let mut left = timeout;
+        while !left.is_zero() {
+            if let Ok(done) = runtime::timeout(left, &mut work).await {
+                return Ok(done);
+            }
+            left = timeout.saturating_sub(self.time_without_progress());
+        }
+        Err(runtime::TimedOut)
+    }
+
+    /// Time since this node has last learned the outcome of one of its commands or fixes.
+    #[must_use]
+    pub fn time_without_progress(&self) -> Duration {
+        self.machine.unapplied.time_without_progress()
+    }
+
+    /// The longest wait for room in a queue since the last call.
+    pub(super) fn take_longest_wait(&self) -> Duration {
+        let is_stalled = self.machine.unapplied.is_stalled();
+        let longest = |waits: &room_waits::RoomWaits| match is_stalled {
+            // A log that stands still has another problem than its load.
+            true => waits.take_longest_ended(),
+            false => (waits.take_longest_ended()).max(waits.longest_present(runtime::now())),
+        };
+        longest(self.proposals.waits()).max(longest(self.fixes.waits()))
+    }
+
+    /// Whether many commands wait for the log. The fixes of the leader's own clients then go in
+    /// batches like those of the other nodes, which would otherwise wait behind all of them.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        self.proposals.len() >= BACKLOG_MIN
+    }
+
+    /// Whether this node may judge fixes of `device` at once: it leads the shard, the device is not
+    /// held, and no earlier fixes of it are in the queue. If the fixes of all devices had to follow
+    /// those in the queue, it would never become empty under load.
+    pub fn judges_here(&self, device: &str) -> bool {
+        self.leading.leads() && !self.hold.holds(device) && !self.fixes_under_way.lock().has(device)
+    }
+
+    /// Whether publishes of `device` wait for the leader, or its fixes for the log.
+    pub fn has_fixes_under_way(&self, device: &str) -> bool {
+        // In the order of their way, so that they cannot pass between the two looks.
+        let is_queued = self.fixes_under_way.lock().has(device);
+        is_queued || self.admission.lock().is_under_way(device)
+    }
+
+    /// Sends fixes to the leader of the shard, in the order of the calls.
+    pub(crate) async fn submit_fixes(&self, mut fixes: Box<FixesPublish>) {
+        // Copied, so that the waiting message does not keep the whole receive buffer alive.
+        fixes.item.message = fixes.item.message.detach();
+        let bytes = fixes.item.bytes();
+        // A publish that is redirected comes here again, and alone.
+        let credits = std::mem::replace(&mut fixes.credits, 1);
+        match self.wait_for_room(&self.fixes, bytes, credits).await {
+            Ok(Some(place)) => {
+                self.fixes_under_way.lock().add(&fixes.device);
+                self.fixes_submitted.fetch_add(1, Ordering::AcqRel);
+                place.send(fixes);
+            }
+            Ok(None) => {}
+            Err(_) => fixes.send_result(Err(CommandRefusal::Unavailable)),
+        }
+    }
+
+    /// Records that the outcomes of publishes from `fixes` are known. `devices` has the device of
+    /// each publish.
+    pub(crate) fn fixes_ended(&self, devices: &[String]) {
+        (self.fixes_done).send_modify(|done| *done += devices.len() as u64);
+        let mut under_way = self.fixes_under_way.lock();
+        devices.iter().for_each(|device| under_way.remove(device));
+    }
+
+    /// Waits until all commands that this node had in flight to the log are applied here, or
+    /// certainly never will be.
+    ///
+    /// # Errors
+    /// [`CommandRefusal`] if some may still be in flight.
+    pub async fn drained(&self) -> Result<(), CommandRefusal> {
+        // Fixes come first: if this node leads the shard, they become commands.
+        self.fixes_drained().await;
+        match self.propose_barrier().await {
+            // Its last commands were waited for before it was removed.
+            Err(_) if self.is_removed() => Ok(()),
+            answer => answer,
+        }
+    }
+
+    /// Waits until the fixes that this node has sent to the leader so far have an outcome. They
+    /// have a queue of their own, so a command would overtake them.
+    pub async fn fixes_drained(&self) {
+        let upto = self.fixes_submitted.load(Ordering::Acquire);
+        let mut done = self.fixes_done.subscribe();
+        let has_ended = |done: &u64| *done >= upto || self.is_removed();
+        let is_open = done.wait_for(has_ended).await.is_ok();
+        assert!(is_open, "the shard has the sender");
+    }
+
+    /// Proposes a command without effect. Afterwards, this node sees all earlier entries.
+    pub(super) async fn propose_barrier(&self) -> Result<(), CommandRefusal> {
+        let nothing = log::command::Body::Tick(log::Tick::default());
+        self.propose(nothing).await.map(drop)
+    }
+}
