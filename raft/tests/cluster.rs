@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_proto::NodeId;
+use meridian_raft::GroupInit;
 
 use crate::support::{Cluster, WAIT_TIMEOUT};
 
@@ -333,5 +334,24 @@ async fn a_follower_whose_apply_has_panicked_reports_the_failure_and_no_leader()
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(follower.group.status().has_failed);
+    cluster.shutdown().await;
+}
+
+/// The entry takes 8 s: more than a connection may be silent, and more than an append may take.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_entry_crosses_a_slow_link_once() {
+    const BYTES: u64 = 900_000;
+    let mut cluster = Cluster::start(1).await;
+    cluster.add(2, GroupInit::Join).await;
+    cluster.change_members(&[1], &[2]).await;
+    cluster.agreed().await;
+    cluster.slow_down(1, 2, BYTES / 8);
+    cluster.propose(&"x".repeat(BYTES as usize)).await;
+    cluster.agreed().await;
+    // A repetition of the large entry would be ahead of this one.
+    cluster.propose("small").await;
+    assert_eq!(cluster.agreed().await.len(), 2);
+    let sent = cluster.sent_bytes(1, 2);
+    assert!((BYTES..2 * BYTES).contains(&sent), "{sent} bytes");
     cluster.shutdown().await;
 }

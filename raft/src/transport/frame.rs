@@ -64,6 +64,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         &mut self,
         bytes_max: usize,
     ) -> io::Result<Option<M>> {
+        self.next_in_parts(bytes_max, || ()).await
+    }
+
+    /// The same, but calls `on_part` each time that only a part of the message has come.
+    pub(crate) async fn next_in_parts<M: Message + Default>(
+        &mut self,
+        bytes_max: usize,
+        mut on_part: impl FnMut(),
+    ) -> io::Result<Option<M>> {
         loop {
             if let Some(length) = self.buffer.first_chunk::<HEADER_BYTES>() {
                 let length = u32::from_be_bytes(*length) as usize;
@@ -78,6 +87,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                         .map(Some)
                         .map_err(|error| invalid(format!("could not decode a message: {error}")));
                 }
+                on_part();
             }
             // Long messages keep their parts of the buffer, so a reserve may allocate a new one.
             if self.buffer.capacity() - self.buffer.len() < READ_BYTES_MIN {

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use meridian_proto::raft::v1;
@@ -19,10 +19,12 @@ use tokio_util::sync::CancellationToken;
 use super::frame::{self, FRAME_BYTES_MAX, FrameReader};
 use super::{LastReceived, queue};
 
-/// A connection counts as dead after this time without any message.
+/// A connection counts as dead after this time without any byte.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval of the pings from the dialling side.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// A ping or its answer counts as held up when it is so late.
+pub(super) const PING_MARGIN: Duration = Duration::from_millis(250);
 
 /// Limits of each send queue. The Raft groups and the application have one each.
 const QUEUE_FRAMES_MAX: usize = 8192;
@@ -131,6 +133,8 @@ pub(crate) struct Link {
     /// `None` once the connection has ended.
     answers: PendingAnswers,
     closed: CancellationToken,
+    /// When a long message was last known to be arriving, at the other node or from it.
+    arriving: LastReceived,
     /// In a simulation, it takes the requests in place of `outgoing`.
     simulated: Option<SendSimulated>,
 }
@@ -149,6 +153,17 @@ pub(crate) struct PendingAnswer {
 /// The connection ended before the answer came, so the outcome of the request is unknown.
 #[derive(Debug)]
 pub(crate) struct Lost;
+
+impl PendingAnswer {
+    /// Whether the answer may still come, and a long message was crossing the connection during
+    /// the last `window`.
+    pub(crate) fn waits_for_transfer(&self, window: Duration) -> bool {
+        let arriving = self.link.arriving.get();
+        let answers = self.link.answers.lock();
+        arriving.is_some_and(|at| at.elapsed() < window)
+            && (answers.as_ref()).is_some_and(|answers| answers.contains_key(&self.id))
+    }
+}
 
 impl Future for PendingAnswer {
     type Output = Result<v1::frame::Body, Lost>;
@@ -181,6 +196,7 @@ impl Link {
             next_id: AtomicU64::new(1),
             answers: Mutex::new(Some(HashMap::new())),
             closed: CancellationToken::new(),
+            arriving: LastReceived::default(),
             simulated: None,
         });
         let carried = Arc::clone(&link);
@@ -206,6 +222,7 @@ impl Link {
             next_id: AtomicU64::new(1),
             answers: Mutex::new(None),
             closed: CancellationToken::new(),
+            arriving: LastReceived::default(),
             simulated: Some(send),
         })
     }
@@ -290,10 +307,23 @@ impl Link {
         mut reader: FrameReader<impl AsyncRead + Unpin>,
         last_received: &LastReceived,
     ) -> io::Result<()> {
-        while let Some(frame) = reader.next::<v1::Frame>(FRAME_BYTES_MAX).await? {
+        loop {
+            let begun = Instant::now();
+            let on_part = || {
+                last_received.set_now();
+                // All other answers wait behind this one.
+                if begun.elapsed() >= PING_INTERVAL + PING_MARGIN {
+                    self.arriving.set_now();
+                }
+            };
+            let Some::<v1::Frame>(frame) = reader.next_in_parts(FRAME_BYTES_MAX, on_part).await?
+            else {
+                return Ok(());
+            };
             last_received.set_now();
             match frame.body {
-                Some(v1::frame::Body::Pong(_)) => {}
+                Some(v1::frame::Body::Pong(true)) => {}
+                Some(v1::frame::Body::Pong(false)) => self.arriving.set_now(),
                 Some(
                     body @ (v1::frame::Body::Response(_)
                     | v1::frame::Body::Refused(_)
@@ -317,6 +347,5 @@ impl Link {
                 }
             }
         }
-        Ok(())
     }
 }

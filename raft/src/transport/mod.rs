@@ -58,7 +58,7 @@ use crate::versions::Versions;
 /// Time that [`Transport::shutdown`] waits for running tasks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time of the last message.
+/// Time of the last message, or of the last part of a long one.
 #[derive(Default)]
 pub(crate) struct LastReceived(Mutex<Option<Instant>>);
 

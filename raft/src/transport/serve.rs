@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::frame::{self, FRAME_BYTES_MAX, FrameReader};
 use super::hello::{self, HelloError};
-use super::link::{self, IDLE_TIMEOUT, Lane, PeerStream, SendHalf};
+use super::link::{self, IDLE_TIMEOUT, Lane, PING_INTERVAL, PING_MARGIN, PeerStream, SendHalf};
 use super::{LastReceived, TransportState, queue};
 
 /// Timeout for TLS and the Hello.
@@ -250,10 +250,17 @@ impl InboundConnection {
         self.shared
             .tasks
             .spawn(take(Arc::clone(&self.shared), self.from, notifications));
-        while let Some(frame) = reader.next::<v1::Frame>(FRAME_BYTES_MAX).await? {
+        let mut last_pong = Instant::now();
+        loop {
+            let on_part = || self.report_part(&answerer, &mut last_pong);
+            let Some::<v1::Frame>(frame) = reader.next_in_parts(FRAME_BYTES_MAX, on_part).await?
+            else {
+                return Ok(());
+            };
             self.last_received.set_now();
             match frame.body {
                 Some(v1::frame::Body::Ping(_)) => {
+                    last_pong = Instant::now();
                     answerer.send(Lane::Raft, frame.id, v1::frame::Body::Pong(true));
                 }
                 Some(v1::frame::Body::GroupRequest(request)) => {
@@ -276,7 +283,16 @@ impl InboundConnection {
                 }
             }
         }
-        Ok(())
+    }
+
+    /// On a slow link, the pings wait behind a long message. Without this report, the other node
+    /// would close the connection, and send that message again and again.
+    fn report_part(&self, answerer: &Answerer, last_pong: &mut Instant) {
+        self.last_received.set_now();
+        if last_pong.elapsed() >= PING_INTERVAL + PING_MARGIN {
+            *last_pong = Instant::now();
+            answerer.send(Lane::Raft, 0, v1::frame::Body::Pong(false));
+        }
     }
 
     fn group_request(

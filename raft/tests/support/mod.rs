@@ -1,4 +1,5 @@
-//! Several nodes in one process, with loopback sockets, real stores, and links that can be cut.
+//! Several nodes in one process, with loopback sockets, real stores, and links that can be cut or
+//! slowed down.
 #![allow(
     dead_code,
     missing_docs,
@@ -21,6 +22,7 @@ use meridian_raft::{
     Transport, TransportOptions, Volume,
 };
 use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -166,7 +168,15 @@ struct Link {
     cut: watch::Sender<bool>,
     target: watch::Sender<String>,
     /// Each connection that carries bytes holds a clone.
-    carrying: Arc<()>,
+    carrying: Arc<Traffic>,
+}
+
+/// The bytes from the node that has dialled.
+#[derive(Default)]
+struct Traffic {
+    bytes: AtomicU64,
+    /// 0 without a limit.
+    bytes_per_s: AtomicU64,
 }
 
 impl Cluster {
@@ -450,6 +460,18 @@ impl Cluster {
         }
     }
 
+    /// Limits the bytes that `from` sends to `to` over the connection that it has dialled.
+    pub fn slow_down(&self, from: u64, to: u64, bytes_per_s: u64) {
+        let traffic = &self.links[&(from, to)].carrying;
+        traffic.bytes_per_s.store(bytes_per_s, Ordering::Relaxed);
+    }
+
+    /// These bytes so far.
+    pub fn sent_bytes(&self, from: u64, to: u64) -> u64 {
+        let traffic = &self.links[&(from, to)].carrying;
+        traffic.bytes.load(Ordering::Relaxed)
+    }
+
     pub fn heal(&self) {
         for link in self.links.values() {
             link.cut.send_replace(false);
@@ -471,7 +493,7 @@ impl Link {
         let cut = watch::Sender::new(false);
         let target = watch::Sender::new(String::new());
         let (cuts, targets) = (cut.subscribe(), target.subscribe());
-        let carrying = Arc::new(());
+        let carrying = Arc::<Traffic>::default();
         let carries = Arc::downgrade(&carrying);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -497,17 +519,22 @@ async fn forward(
     mut client: TcpStream,
     target: String,
     mut cut: watch::Receiver<bool>,
-    carrying: Arc<()>,
+    carrying: Arc<Traffic>,
 ) {
     if *cut.borrow() {
         drop(carrying);
     } else {
         let carried = async {
-            let _carrying = carrying;
+            let traffic = carrying;
             let Ok(mut server) = TcpStream::connect(target).await else {
                 return;
             };
-            let _ended = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+            let ((requests, mut to_client), (mut answers, to_server)) =
+                (client.split(), server.split());
+            let _ended = tokio::select! {
+                ended = traffic.carry(requests, to_server) => ended,
+                ended = tokio::io::copy(&mut answers, &mut to_client) => ended.map(drop),
+            };
         };
         tokio::select! {
             () = carried => return,
@@ -515,4 +542,23 @@ async fn forward(
         }
     }
     let _healed = cut.wait_for(|cut| !*cut).await;
+}
+
+impl Traffic {
+    async fn carry(
+        &self,
+        mut from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
+    ) -> std::io::Result<()> {
+        let mut buffer = vec![0; 32 << 10];
+        while let read @ 1.. = from.read(&mut buffer).await? {
+            let bytes_per_s = self.bytes_per_s.load(Ordering::Relaxed);
+            if let Some(time_ms) = (1000 * read as u64).checked_div(bytes_per_s) {
+                tokio::time::sleep(Duration::from_millis(time_ms)).await;
+            }
+            self.bytes.fetch_add(read as u64, Ordering::Relaxed);
+            to.write_all(&buffer[..read]).await?;
+        }
+        Ok(())
+    }
 }

@@ -37,6 +37,21 @@ struct Inflight {
     timeout: Duration,
 }
 
+impl Inflight {
+    /// Waits for the answer. The time begins again while a long message is crossing a slow link.
+    async fn answered(
+        &mut self,
+        member: &MemberClient,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        loop {
+            let answered = member.appended(&mut self.answer, self.timeout).await;
+            if answered.is_ok() || !self.answer.waits_for_transfer(self.timeout) {
+                return answered;
+            }
+        }
+    }
+}
+
 /// Several unanswered appends. Their answers are taken in order.
 pub(super) struct Appends<'s, S> {
     member: &'s MemberClient,
@@ -76,7 +91,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
             let request = match (&mut self.input, self.inflight.front_mut()) {
                 (Some(input), None) => input.next().await,
                 (Some(input), Some(first)) if room => {
-                    let answered = self.member.appended(&mut first.answer, first.timeout);
+                    let answered = first.answered(self.member);
                     tokio::select! {
                         biased;
                         answered = answered => return Some(self.settle(answered)),
@@ -84,7 +99,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                     }
                 }
                 (_, Some(first)) => {
-                    let answered = self.member.appended(&mut first.answer, first.timeout).await;
+                    let answered = first.answered(self.member).await;
                     return Some(self.settle(answered));
                 }
                 (None, None) => return self.unsent.take().map(Err),
