@@ -12,6 +12,9 @@ use parking_lot::Mutex;
 const COUNTED: usize = 5;
 /// Age after which a flush no longer counts.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(10);
+/// Time that a sound disk may need for each MiB of a flush after the first. It does not count,
+/// because a node that catches up writes far more at a time than the other nodes.
+const MEBIBYTE_MARGIN: Duration = Duration::from_millis(50);
 
 /// Durations of recent flushes. Cheap to clone.
 #[derive(Clone, Default)]
@@ -23,30 +26,46 @@ pub struct FlushTimes {
 struct FlushSamples {
     /// End and duration of the last flushes.
     ended: VecDeque<(Instant, Duration)>,
-    started: Option<Instant>,
+    running: Option<RunningFlush>,
+}
+
+#[derive(Clone, Copy)]
+struct RunningFlush {
+    started: Instant,
+    bytes: usize,
+}
+
+impl RunningFlush {
+    fn counted_time(self) -> Duration {
+        let further_mib = (self.bytes >> 20).saturating_sub(1);
+        let margin = MEBIBYTE_MARGIN.saturating_mul(further_mib.try_into().unwrap_or(u32::MAX));
+        self.started.elapsed().saturating_sub(margin)
+    }
 }
 
 impl FlushTimes {
-    pub(crate) fn begin(&self) {
-        self.shared.lock().started = Some(Instant::now());
+    pub(crate) fn begin(&self, bytes: usize) {
+        let started = Instant::now();
+        self.shared.lock().running = Some(RunningFlush { started, bytes });
     }
 
     /// Records the end of a flush, also in `histogram`.
     pub(crate) fn end(&self, histogram: &metrics::Histogram) {
         let mut shared = self.shared.lock();
-        let Some(started) = shared.started.take() else {
+        let Some(flush) = shared.running.take() else {
             return;
         };
-        let took = started.elapsed();
         if shared.ended.len() == COUNTED {
             shared.ended.pop_front();
         }
-        shared.ended.push_back((Instant::now(), took));
-        histogram.record(took);
+        shared
+            .ended
+            .push_back((Instant::now(), flush.counted_time()));
+        histogram.record(flush.started.elapsed());
     }
 
-    /// Median duration of recent flushes; `None` if there were too few. A flush in progress counts
-    /// as soon as it has taken longer than the median.
+    /// Median duration of recent flushes, less a margin for large ones; `None` if there were too
+    /// few. A flush in progress counts as soon as it has taken longer than the median.
     #[must_use]
     pub fn recent(&self) -> Option<Duration> {
         let shared = self.shared.lock();
@@ -55,7 +74,7 @@ impl FlushTimes {
             .iter()
             .filter(|(at, _)| at.elapsed() < SAMPLE_LIFETIME);
         let ended: Vec<Duration> = valid.map(|(_, took)| *took).collect();
-        recent(&ended, shared.started.map(|started| started.elapsed()))
+        recent(&ended, shared.running.map(RunningFlush::counted_time))
     }
 }
 
@@ -100,10 +119,29 @@ mod tests {
     }
 
     #[test]
+    fn the_time_that_a_large_flush_needs_for_its_size_does_not_count() {
+        let took = Duration::from_secs(1);
+        let margin_ms_of = |bytes| {
+            let (times, started) = (FlushTimes::default(), Instant::now() - took);
+            for _ in 0..2 {
+                times.shared.lock().running = Some(RunningFlush { started, bytes });
+                times.end(&metrics::Histogram::noop());
+            }
+            let counted = times.recent().expect("two");
+            // The test itself may be delayed, by an unknown time up to this one.
+            let delay = started.elapsed() - took;
+            let at_least = took.saturating_sub(counted);
+            at_least.as_millis()..=(took + delay - counted).as_millis() + 1
+        };
+        assert!(margin_ms_of(1 << 20).contains(&0));
+        assert!(margin_ms_of(16 << 20).contains(&750));
+    }
+
+    #[test]
     fn the_end_of_a_flush_that_never_began_is_not_counted() {
         let times = FlushTimes::default();
         for _ in 0..2 {
-            times.begin();
+            times.begin(1);
             times.end(&metrics::Histogram::noop());
         }
         let before = times.recent().expect("two");

@@ -117,7 +117,7 @@ impl Writer {
             if let Err(error) = self.space.wait_for_room(bytes as u64) {
                 return fail(round, &error.to_string());
             }
-            self.flush_times.begin();
+            self.flush_times.begin(bytes);
             if let Err(error) = self.write(&round) {
                 self.report(&error);
                 return fail(round, &error.to_string());
