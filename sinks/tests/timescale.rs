@@ -215,6 +215,45 @@ async fn rows_that_the_database_refuses_become_dead_letters_and_delay_no_others(
 }
 
 #[tokio::test]
+async fn a_row_that_a_unique_index_of_the_user_refuses_becomes_a_dead_letter() {
+    let postgres = Postgres::start();
+    let mut sink = sink(&postgres);
+    sink.open(&[]).await.unwrap();
+    write(&mut sink, 0, 10).await.unwrap();
+    postgres.query(
+        "delete from positions where \"offset\" = 0; \
+         alter table positions add id bigserial primary key; \
+         create unique index one_of_two on positions ((true)) where \"offset\" in (1, 10)",
+    );
+    // The batch also has rows that the table holds, like one after a restore of the cursors.
+    let confirmed = sink.write(&records("s", 0, 20), &cursors(20)).await;
+    assert_eq!(confirmed.unwrap().dead_letters, 1);
+    let mut rest = expected("s", 20);
+    rest.retain(|id| id != "s-10");
+    assert_eq!(places(&postgres), rest);
+    let dead = postgres.query("select \"offset\", reason from meridian_dead_letters");
+    assert!(
+        dead.starts_with("10|") && dead.contains("one_of_two"),
+        "{dead}"
+    );
+}
+
+#[tokio::test]
+async fn a_replay_doubles_no_row_in_a_table_whose_unique_key_the_user_has_replaced() {
+    let postgres = Postgres::start();
+    let mut sink = sink(&postgres);
+    sink.open(&[]).await.unwrap();
+    postgres.query(
+        "alter table positions drop constraint positions_device_time_event_id_key, \
+         add unique (event_id, time)",
+    );
+    write(&mut sink, 0, 10).await.unwrap();
+    let confirmed = sink.write(&records("s", 0, 20), &cursors(20)).await;
+    assert_eq!(confirmed.unwrap().dead_letters, 0);
+    assert_eq!(places(&postgres), expected("s", 20));
+}
+
+#[tokio::test]
 async fn nodes_that_start_together_migrate_once_and_a_newer_schema_is_left_alone() {
     let postgres = Postgres::start();
     let opened = (0..6).map(|_| {

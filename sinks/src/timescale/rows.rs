@@ -41,37 +41,48 @@ pub(super) enum Way {
 pub(super) struct SqlTable {
     pub(super) name: &'static str,
     columns: fn() -> &'static [Column],
+    /// The columns of the unique key that the sink creates, in the order of the alphabet.
+    key: &'static str,
 }
+
+const EVENT_KEY: &str = "device,event_id,time";
 
 pub(super) const POSITIONS: SqlTable = SqlTable {
     name: "positions",
     columns: || POSITION_ROWS.columns(),
+    key: EVENT_KEY,
 };
 
 pub(super) const ALERTS: SqlTable = SqlTable {
     name: "alerts",
     columns: || ALERT_ROWS.columns(),
+    key: EVENT_KEY,
 };
 
 /// `alerts` as the first migration creates it.
 pub(super) const FIRST_ALERTS: SqlTable = SqlTable {
     name: "alerts",
     columns: || &ALERT_ROWS.columns()[..20],
+    key: EVENT_KEY,
 };
 
 pub(super) const CORRECTIONS: SqlTable = SqlTable {
     name: "corrections",
     columns: || CORRECTION_ROWS.columns(),
+    key: "alert_id,device,event_id",
 };
 
 pub(super) const FIGURES: SqlTable = SqlTable {
     name: "figures",
     columns: || FIGURES_ROWS.columns(),
+    // `upsert_figures` writes these rows, and names their keys itself.
+    key: "",
 };
 
 pub(super) const MESSAGES: SqlTable = SqlTable {
     name: "meridian_messages",
     columns: || MESSAGE_ROWS.columns(),
+    key: "event_id,time,topic",
 };
 
 pub(super) fn sql_type(column: &Column) -> Type {
@@ -118,15 +129,42 @@ impl SqlTable {
             return self.copy(work, name, &columns, rows).await;
         }
         let staging = format!("meridian_staged_{name}");
-        let create =
-            format!("create temporary table if not exists {staging} (like {name}) on commit drop");
+        // Without the user's own columns, which may need their defaults.
+        let create = format!(
+            "create temporary table if not exists {staging} on commit drop \
+             as select {columns} from {name} with no data"
+        );
         work.batch_execute(&create).await?;
         self.copy(work, &staging, &columns, rows).await?;
+        let target = self.conflict_target(work).await?;
         let insert = format!(
-            "insert into {name} ({columns}) select {columns} from {staging} on conflict do nothing"
+            "insert into {name} ({columns}) select {columns} from {staging} \
+             on conflict {target} do nothing"
         );
         work.batch_execute(&insert).await?;
         work.batch_execute(&format!("delete from {staging}")).await
+    }
+
+    /// The sink's key, if the table also has a unique index of the user. Without a conflict target,
+    /// that index would drop new rows silently. Empty otherwise, because a target needs that key,
+    /// and makes the database apply its policies for `select`.
+    async fn conflict_target(
+        &self,
+        work: &Transaction<'_>,
+    ) -> Result<String, tokio_postgres::Error> {
+        let select = "select from pg_index own where indrelid = $1::regclass \
+            and exists (select from pg_index where indrelid = own.indrelid \
+                and indexrelid <> own.indexrelid and (indisunique or indisexclusion)) \
+            and indisunique and indisvalid and indimmediate and indpred is null \
+            and indexprs is null and indnatts = indnkeyatts \
+            and $2 = (select string_agg(attname, ',' order by attname) from pg_attribute \
+                where attrelid = indrelid and attnum = any (indkey))";
+        let values: [Parameter<'_>; 2] = [(&self.name, Type::TEXT), (&self.key, Type::TEXT)];
+        let needs_key = !work.query_typed(select, &values).await?.is_empty();
+        Ok(match needs_key {
+            true => format!("({})", self.key),
+            false => String::new(),
+        })
     }
 
     async fn copy(
@@ -157,7 +195,7 @@ pub(super) async fn changed_type(
     tables: &[SqlTable],
 ) -> Result<Option<String>, tokio_postgres::Error> {
     let (mut names, mut expected) = (Vec::new(), Vec::new());
-    for SqlTable { name, columns } in tables {
+    for SqlTable { name, columns, .. } in tables {
         let name = format!("'{name}'::regclass");
         let is_text = |column: &Column| matches!(column.kind, ColumnType::Text | ColumnType::Texts);
         for column in columns().iter().filter(|column| !is_text(column)) {
