@@ -10,6 +10,7 @@ import time
 import zoneinfo
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
+from xml.etree import ElementTree
 
 import pytest
 from conftest import Broker
@@ -235,6 +236,37 @@ def test_a_visit_from_the_day_before_keeps_the_driver_of_its_beginning(office: O
 def test_the_file_in_a_spanish_mail_has_semicolons_and_decimal_commas(office: Office) -> None:
     file = office.mailed("distance", "first", language="es", units="imperial")
     assert file.splitlines()[1] == f"first;{YESTERDAY};1;5;3,107"
+
+
+def test_a_file_of_tracks_has_only_the_times_of_its_driver(
+        office: Office, open_page: Callable[..., Page]) -> None:
+    for device, drivers in ("given", ["Relief", "Other", "Relief"]), ("taken", ["Relief", "Other"]):
+        office.send(device, way(10, 60))
+        office.describe(device, {"driver": drivers[0]})
+        for number, driver in enumerate(drivers[1:], 1):
+            office.describe(f"{device}?since={at(10 + number / 4)}", {"driver": driver})
+    office.send("nobody", way(10, 5))
+    address = f"http://127.0.0.1:{office.node.http}/#/reports?from={YESTERDAY}&to={YESTERDAY}"
+    # No row of this report has these vehicles.
+    page = open_page(f"{address}&report=visits&fence=none&driver=Relief", timezone_id=ZONE.key,
+                     map_kind="none")
+    with page.expect_download() as download:
+        page.get_by_role("button", name="GPX").click()
+
+    def minute(point: ElementTree.Element) -> float:
+        time_ms = datetime.datetime.fromisoformat(point.text).timestamp() * 1000
+        return (time_ms - at(10)) / MINUTE_MS
+
+    tracks = ElementTree.parse(download.value.path()).findall("{*}trk")
+    spans = [(track.findtext("{*}src"), *(pick(map(minute, track.findall(".//{*}time")))
+                                          for pick in (min, max))) for track in tracks]
+    assert sorted(spans) == [("given", -10, 14), ("given", 30, 70), ("taken", -10, 14)]
+
+    page.goto(f"{address}&report=drivers")
+    expect(page.get_by_role("link", name="Relief")).to_be_visible()
+    without_driver = page.get_by_role("rowheader", name="Without a driver")
+    expect(without_driver).to_be_visible()
+    expect(without_driver.get_by_role("link")).to_have_count(0)
 
 
 def test_the_form_corrects_the_past(office: Office, open_page: Callable[..., Page]) -> None:

@@ -136,9 +136,7 @@ function SortedTable({ title, table }: Props) {
           <tbody>
             {shown.map(({ values, link }, at) => (
               <tr key={at}>
-                <th scope="row">
-                  <a href={link}>{values[0]}</a>
-                </th>
+                <th scope="row">{link ? <a href={link}>{values[0]}</a> : values[0]}</th>
                 {cells(rowInWords(values, columns, words))}
               </tr>
             ))}

@@ -21,7 +21,7 @@ import { Choices } from './Choices';
 import { Overview } from './Overview';
 import { ReportTable } from './ReportTable';
 import { type Subject, TooLarge } from './readEach';
-import { type ReportRequest, queryOfRequest, requestOf } from './request';
+import { type ReportRequest, fitsRequest, queryOfRequest, requestOf } from './request';
 import { type Table, tableOf } from './tables';
 import { readTracks } from './tracks';
 import { type ShownReport, useReport } from './useReport';
@@ -57,14 +57,13 @@ function failureOf(problem: unknown, t: Translate): string {
 }
 
 /** The vehicles of this moment: the report is not read again for each new vehicle. */
-function useSubject({ vehicles: chosen, group, driver, from, to }: ReportRequest): Subject {
+function useSubject(request: ReportRequest): Subject {
+  const { vehicles: chosen, from, to } = request;
   const { session } = useShared();
   const { zone } = useWords();
   const [subject] = useState<Subject>(() => {
     const { keys, vehicles, descriptions } = session.fleet.snapshot.get();
-    const matches = (key: string) =>
-      (!group || descriptions.get(key)?.group === group) &&
-      (!driver || descriptions.get(key)?.driver === driver);
+    const matches = (key: string) => fitsRequest(request, descriptions.get(key));
     const wanted = chosen.length ? chosen : keys.filter(matches);
     return {
       vehicles: wanted.flatMap((key) => vehicles.get(key) ?? []),
@@ -159,7 +158,8 @@ interface OutputsProps {
   notes: string[];
 }
 
-function Outputs({ request: { name, from, to }, subject, makeTable, notes }: OutputsProps) {
+function Outputs({ request, subject, makeTable, notes }: OutputsProps) {
+  const { name, from, to } = request;
   const { session } = useShared();
   const words = useWords();
   const { t } = words;
@@ -172,8 +172,8 @@ function Outputs({ request: { name, from, to }, subject, makeTable, notes }: Out
     if (kind === 'csv') return csvOf(makeTable(), words);
     if (kind === 'xlsx') return xlsxOf(makeTable(), notes, words);
     const { descriptions } = session.fleet.snapshot.get();
-    const nameOfKey = (key: string) => descriptions.get(key)?.name ?? key;
-    return gpxOf(await readTracks({ ...subject, signal, onProgress: setShare }, nameOfKey));
+    const view = { zone: words.zone, keyForm: session.fleet.keyForm, descriptions };
+    return gpxOf(await readTracks(request, { ...subject, signal, onProgress: setShare }, view));
   };
   const download = async (kind: 'csv' | 'xlsx' | 'gpx') => {
     // The buttons stay enabled, and so keep the focus.

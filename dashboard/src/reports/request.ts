@@ -1,6 +1,7 @@
 // The choices of a report. They are part of the page's address, so that a report can be kept and
 // shared.
 
+import type { Description } from '../api/types';
 import { addDays, isDate } from '../i18n/calendar';
 
 export const REPORTS = [
@@ -70,6 +71,10 @@ export function requestOf(query: URLSearchParams, today: string): ReportRequest 
     to,
   };
 }
+
+/** Whether a description has the group and the driver of a request, as far as it names them. */
+export const fitsRequest = ({ group, driver }: ReportRequest, description?: Description) =>
+  (!group || description?.group === group) && (!driver || description?.driver === driver);
 
 export function queryOfRequest(request: ReportRequest): string {
   const { name, vehicles, group, driver, fence, from, to } = request;

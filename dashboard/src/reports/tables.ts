@@ -21,7 +21,7 @@ export interface Column {
 export interface Row {
   values: Value[];
   /** The address of this moment on the map, or of the report with the details of this sum. */
-  link: string;
+  link: string | undefined;
   /** Absent in the sums of a group or a driver. */
   vehicleId?: string;
 }
@@ -167,8 +167,7 @@ function sumTable(request: ReportRequest, report: FleetReport, t: Translate): Ta
           t('report.noDriver'),
           report.drivers.map((row) => ({ ...row, name: row.driver })),
         ] as const);
-  const details = (name: string | null) =>
-    queryOfRequest({ ...request, name: 'distance', [field]: name ?? '' });
+  const details = (name: string) => queryOfRequest({ ...request, name: 'distance', [field]: name });
   const driven = report.vehicles.filter(({ days }) => days?.length);
   return {
     columns: columns({
@@ -182,7 +181,8 @@ function sumTable(request: ReportRequest, report: FleetReport, t: Translate): Ta
       .sort((a, b) => compare(a.name ?? '', b.name ?? ''))
       .map(({ name, vehicles, trips, driving_ms, distance_m }) => ({
         values: [name ?? none, vehicles, trips, driving_ms, distance_m],
-        link: link('reports', null, details(name)),
+        // No report has only the times without a group or a driver.
+        link: name ? link('reports', null, details(name)) : undefined,
       })),
     vehicleCount: new Set(driven.map(({ vehicle_id }) => vehicle_id)).size,
   };

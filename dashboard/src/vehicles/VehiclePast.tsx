@@ -2,14 +2,13 @@
 
 import { useState } from 'react';
 
-import { Refused, call } from '../api/client';
 import { useRead } from '../api/queries';
 import { EARLIEST_DATE } from '../i18n/calendar';
 import { useWords } from '../settings';
 import { useNow } from '../ui/clock';
 import { ErrorText } from '../ui/messages';
 import './VehiclePast.css';
-import { type DeviceName, pathOf } from './descriptions';
+import { type DeviceName, pathOf, readEarlier } from './descriptions';
 import { DATED_FIELDS, type EarlierVehicle, VALIDITIES, localTimeOf } from './validity';
 
 export function ValidityFields() {
@@ -59,16 +58,6 @@ export function PeriodFields({ earlier }: { earlier?: EarlierVehicle }) {
   );
 }
 
-async function readEarlier(path: string, signal: AbortSignal): Promise<EarlierVehicle[]> {
-  try {
-    return (await call<{ data: EarlierVehicle[] }>(path, { signal })).data.reverse();
-  } catch (error) {
-    // A node of release 0.3 lacks the route.
-    if (error instanceof Refused && error.status === 404) return [];
-    throw error;
-  }
-}
-
 interface ListProps {
   of: DeviceName;
   onCorrect: (earlier: EarlierVehicle) => void;
@@ -79,7 +68,7 @@ export function EarlierList({ of, onCorrect }: ListProps) {
   const path = pathOf(of, '/earlier');
   const { data, error } = useRead({
     queryKey: [path],
-    queryFn: ({ signal }) => readEarlier(path, signal),
+    queryFn: ({ signal }) => readEarlier(of, signal),
   });
   if (!data?.length) return <ErrorText text={error} />;
   const namesOf = ({ vehicle }: EarlierVehicle) =>

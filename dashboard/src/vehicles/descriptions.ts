@@ -8,6 +8,7 @@ import { Refused, Unreachable, call, list, segment, versionOf } from '../api/cli
 import type { Config, DescribedVehicle, Description } from '../api/types';
 import type { Fleet } from '../fleet/fleet';
 import { keyOf } from '../fleet/vehicle';
+import type { EarlierVehicle } from './validity';
 
 export const ICONS = [
   'car',
@@ -36,6 +37,18 @@ const keyIn = (fleet: Fleet, { device, region = '' }: DeviceName) =>
 export function pathOf({ device, region }: DeviceName, below = '', parameters = {}): string {
   const query = new URLSearchParams({ ...parameters, ...(region && { region }) }).toString();
   return `vehicles/${segment(device)}${below}${query && `?${query}`}`;
+}
+
+/** The earlier descriptions of a device, newest first. */
+export async function readEarlier(of: DeviceName, signal: AbortSignal): Promise<EarlierVehicle[]> {
+  try {
+    const { data } = await call<{ data: EarlierVehicle[] }>(pathOf(of, '/earlier'), { signal });
+    return data.reverse();
+  } catch (error) {
+    // A node of release 0.3 lacks the route.
+    if (error instanceof Refused && error.status === 404) return [];
+    throw error;
+  }
 }
 
 export async function readDescriptions(fleet: Fleet): Promise<void> {
