@@ -219,3 +219,24 @@ fn messages_that_expire_for_an_unobserved_topic_are_not_sent_and_block_no_others
     operator.publish("cmd/hel/truck/lock", "new", QoS::AtLeastOnce);
     assert_eq!(truck.notification().payload, b"new");
 }
+
+#[test]
+fn the_messages_of_a_topic_that_was_left_for_good_block_no_others() {
+    let (ingest, port) = start();
+    Device::plain(port).observe("cmd/hel/truck/lock");
+    let mut truck = Device::plain(port);
+    truck.observe("cmd/hel/truck/ring");
+    let mut operator = Client::tcp(ingest.broker.mqtt, Version::V5);
+    operator.login(Login::new("operator"));
+    for _ in 0..20 {
+        operator.publish("cmd/hel/truck/lock", "old", QoS::AtLeastOnce);
+    }
+    operator.publish("cmd/hel/truck/ring", "ring", QoS::AtLeastOnce);
+    ingest.broker.until("all of them to be queued", || {
+        ingest.broker.get("clients/truck")["queued_messages"] == 21
+    });
+    let mut leave = get("cmd/hel/truck/lock");
+    leave.add_option(CoapOption::Observe, vec![1]);
+    assert_eq!(status(&truck.request(leave)), "2.05");
+    assert_eq!(truck.notification().payload, b"ring");
+}

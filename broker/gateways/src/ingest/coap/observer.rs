@@ -120,6 +120,7 @@ impl Observer {
             // Numbers go on rising after a restart of the broker (RFC 7641 §4.4).
             number: u32::try_from(number & 0x00FF_FFFF).unwrap_or(0),
             observed: Vec::new(),
+            forgotten: VecDeque::new(),
             asked: Vec::new(),
             waiting: VecDeque::new(),
             sent: None,
@@ -180,6 +181,8 @@ struct ObserverSession {
     /// Number of the last notification.
     number: u32,
     observed: Vec<ObservedTopic>,
+    /// The last topics that the client has left for good.
+    forgotten: VecDeque<TopicName>,
     asked: Vec<Asked>,
     /// Messages that were not sent yet. Those on topics that the client does not observe now wait
     /// until it does: they were queued while it was away.
@@ -260,6 +263,7 @@ impl ObserverSession {
                     self.command(ObserverCommand::Notified).await?;
                 }
             }
+            self.expire_blocking_messages();
             // Expired messages would fill the window, and keep those of other topics away.
             let expires = self.waiting.iter().filter_map(|it| it.until).min();
             tokio::select! {
@@ -297,6 +301,7 @@ impl ObserverSession {
     async fn command(&mut self, command: ObserverCommand) -> Result<(), Closed> {
         match command {
             ObserverCommand::Observe(observation, reply) => {
+                self.forgotten.retain(|known| *known != observation.topic);
                 let packet = self.mqtt.subscribe(vec![Subscription {
                     // A client observes again and again, to be sure (RFC 7641 §3.3.1).
                     retain_handling: RetainHandling::SendIfNew,
@@ -312,6 +317,9 @@ impl ObserverSession {
             ObserverCommand::Forget(topic, reply) => {
                 let packet = self.mqtt.unsubscribe(&[filter(&topic)?]);
                 self.observed.retain(|known| known.topic != topic);
+                self.forgotten.retain(|known| *known != topic);
+                self.forgotten.push_front(topic);
+                self.forgotten.truncate(RECEIVE_MAXIMUM.get().into());
                 self.asked.push(Asked {
                     id: packet.packet_id,
                     observation: None,
@@ -346,6 +354,25 @@ impl ObserverSession {
             QoS::AtLeastOnce | QoS::AtMostOnce => Packet::PubAck(ack),
         })
         .await
+    }
+
+    /// Lets the messages of topics that the client has left expire, if they hold up other topics.
+    /// Until then, the client gets them if it observes their topic again.
+    fn expire_blocking_messages(&mut self) {
+        let window = RECEIVE_MAXIMUM
+            .get()
+            .min(self.broker.session_limits.window_max);
+        let is_held = |it: &ObservedMessage| it.publish.packet_id.is_some();
+        let held = self.waiting.iter().filter(|it| is_held(it)).count();
+        if self.observed.is_empty() || held < usize::from(window) {
+            return;
+        }
+        let is_left = |topic: &TopicName| self.forgotten.contains(topic);
+        for message in self.waiting.iter_mut().filter(|it| is_held(it)) {
+            if message.publish.topic.as_ref().is_some_and(is_left) {
+                message.until = Some(runtime::now());
+            }
+        }
     }
 
     /// Removes the messages that are over from the session.
