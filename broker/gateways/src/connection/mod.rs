@@ -4,7 +4,8 @@
 //! session, carries out the session's output, and writes. The session decides what the client may
 //! do. The router decides where a message goes.
 //!
-//! Only this file has the whole connection. It lends each part what the part needs:
+//! Only this file, `input` and `output` have the whole connection. They lend each part what the
+//! part needs:
 //!
 //! | part | state |
 //! | --- | --- |
@@ -32,11 +33,13 @@ mod events;
 mod feed;
 mod frequency;
 mod groups;
+mod input;
 mod link;
 mod lookups;
 mod loss_notice;
 mod mail;
 mod opening;
+mod output;
 mod pace;
 mod packets;
 mod parked;
@@ -69,43 +72,25 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use conversation::Conversation;
 pub(crate) use encoding::in_protobuf;
 use events::{ConnectionEvent, Wakeups};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_auth::peer::ClientOrigin;
-use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::ShardMap;
 use meridian_core::session::{Mail, TakenMail};
-use meridian_mqtt::codec::CodecError;
-use meridian_mqtt::packet::{Packet, Publish};
 use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::{Output, Session};
-use meridian_mqtt::topic::TopicName;
-use pace::PacketCounts;
+use meridian_mqtt::session::Session;
 use packets::PacketStream;
-use publish::{Later, Publishing, submit_by};
 use read_limits::ReadLimits;
 pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
 use rights::ClientContext;
-use scope::count_dropped;
 pub use stream::ClientStream;
-use submission::{ShardSubmission, submit};
+use submission::submit;
 use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
 pub use trial::{TrialRefusal, try_access};
-
-/// Limit for the reads of data that a client had sent before its connection failed.
-const REST_READS_MAX: usize = 256;
-/// Time for which a connection that must end still takes the packets that the client has sent.
-const LAST_PACKETS_TIMEOUT: Duration = Duration::from_millis(500);
-/// Size of an incomplete packet, in bytes, above which its connection ends while memory is short.
-const UNFINISHED_HIGH: usize = 256 << 10;
-/// Maximum of acknowledgements whose output the session holds at a time.
-const ACKNOWLEDGEMENTS_MAX: usize = 256;
 
 /// Work that has to wait. It is boxed, so that an idle connection needs no room for it.
 type PendingWork<'a> = BoxFuture<'a, ()>;
@@ -326,64 +311,6 @@ impl<S: ClientStream> Connection<S> {
         }))
     }
 
-    /// Reads the rest after the connection has failed. It may contain a DISCONNECT [MQTT-3.14.4-3].
-    async fn drain_input(&mut self) {
-        for _ in 0..REST_READS_MAX {
-            self.packets.output.clear();
-            let (packets, counters) = (&mut self.packets, &self.conversation.broker.counters);
-            if !packets.read_received(counters).await {
-                break;
-            }
-            self.decode().await;
-            if self.conversation.ended.is_some() {
-                break;
-            }
-        }
-        self.packets.output.clear();
-    }
-
-    /// Hands the whole packets of the input to the session, and carries out its output for each.
-    /// Acknowledgements in a row are handled together: they become one command for the log, and
-    /// the messages that take their places are looked up at once.
-    async fn decode(&mut self) -> PacketCounts {
-        let mut counts = PacketCounts::default();
-        loop {
-            let is_acknowledgement = self.packets.begins_with_acknowledgement();
-            if !self.receive_next(&mut counts) {
-                break;
-            }
-            if is_acknowledgement {
-                self.receive_acknowledgements(&mut counts);
-            }
-            if !self.act().await {
-                continue;
-            }
-            if let Poll::Ready(mail) = poll_fn(|it| Poll::Ready(self.poll_mail(it))).await {
-                Box::pin(self.send_meanwhile(mail)).await;
-            } else if self.must_end_unread() {
-                self.wakeups.reads_no_more = true;
-                break;
-            }
-        }
-        if self.packets.input.is_empty() {
-            self.packets.input = BytesMut::new();
-        }
-        let counters = &self.conversation.broker.counters;
-        counters.packets_received(counts.packets());
-        counts
-    }
-
-    /// Whether the connection has had an order to end for too long. It reads the packets of the
-    /// client first, which may end with a DISCONNECT. Under overload, more of them always follow.
-    fn must_end_unread(&mut self) -> bool {
-        let link = self.conversation.link();
-        if link.is_none_or(|link| link.handle.ends(link.connection).is_none()) {
-            return false;
-        }
-        let since = self.wakeups.ordered_to_end.get_or_insert_with(runtime::now);
-        runtime::since(*since) >= LAST_PACKETS_TIMEOUT
-    }
-
     /// Takes the mail that may be handled between two packets of the client.
     fn poll_mail(&mut self, context: &mut Context<'_>) -> Poll<TakenMail> {
         match self.conversation.link() {
@@ -392,27 +319,6 @@ impl<S: ClientStream> Connection<S> {
                 (link.handle).poll_take_between_packets(link.connection, mail, context)
             }
             _ => Poll::Pending,
-        }
-    }
-
-    /// Submits a publish that was routed by `map`, and answers the earlier ones while it waits for
-    /// room. Under overload, that wait takes seconds.
-    async fn submit_and_answer(&mut self, map: Arc<ShardMap>, submission: ShardSubmission) {
-        let broker = Arc::clone(&self.conversation.broker);
-        let mut submitted = std::pin::pin!(submit_by(&broker, map, submission));
-        loop {
-            let mail = tokio::select! {
-                biased;
-                () = &mut submitted => return,
-                mail = poll_fn(|context| self.poll_mail(context)) => mail,
-            };
-            // The mail may lead to a command that needs the room which the publish has been given.
-            let mut sent = Box::pin(self.send_meanwhile(mail));
-            tokio::select! {
-                biased;
-                () = &mut sent => {}
-                () = &mut submitted => return sent.await,
-            }
         }
     }
 
@@ -436,226 +342,6 @@ impl<S: ClientStream> Connection<S> {
         let counters = &self.conversation.broker.counters;
         // The next write of the loop sends the rest, or meets the same error.
         let _later = poll_fn(|context| self.packets.poll_write(counters, context)).now_or_never();
-    }
-
-    /// Hands the acknowledgements at the beginning of the input to the session.
-    fn receive_acknowledgements(&mut self, counts: &mut PacketCounts) {
-        for _ in 1..ACKNOWLEDGEMENTS_MAX {
-            if !(self.packets.begins_with_acknowledgement() && self.receive_next(counts)) {
-                return;
-            }
-        }
-    }
-
-    /// Hands the next packet to the session. Returns false if there is none, or it has to wait.
-    fn receive_next(&mut self, counts: &mut PacketCounts) -> bool {
-        let conversation = &mut self.conversation;
-        if conversation.ended.is_some() || self.limits.is_held() {
-            return false;
-        }
-        let (before, mut refused) = (self.packets.input.len(), None);
-        let next = self.packets.next_packet(&mut refused);
-        if let Some(refused) = &refused {
-            conversation.context.is_refused = true;
-            let peer = &conversation.context.peer;
-            refusals::log_refused_version(&conversation.broker, peer, refused);
-        }
-        let input = &mut self.packets.input;
-        match next {
-            Ok(Some(packet)) => {
-                counts.add(&packet);
-                if let Some(key) = self.packets.commands.acknowledged_by(&packet)
-                    && let Some((scope, _)) = conversation.parts()
-                {
-                    commands::report(&scope, &key);
-                }
-                let now = runtime::now();
-                if matches!(packet, Packet::Publish(_)) {
-                    let bytes = before - input.len();
-                    self.limits.rates.throttle.published(bytes as u64, now);
-                }
-                conversation.session.receive(packet, now);
-                return true;
-            }
-            // Thousands of clients may send a large packet at the same time.
-            Ok(None) if input.len() > UNFINISHED_HIGH && conversation.broker.memory.is_short() => {
-                conversation.tracer().refused_by(Limit::Memory);
-                conversation
-                    .session
-                    .disconnect(ReasonCode::QuotaExceeded, None);
-                input.clear();
-            }
-            // On a slow network, a large packet takes longer than the keep alive, and the client
-            // can send no ping in the middle of it.
-            Ok(None) if !input.is_empty() => conversation.session.listened(runtime::now()),
-            Ok(None) => {}
-            Err(error) => self.malformed(&error),
-        }
-        false
-    }
-
-    fn malformed(&mut self, error: &CodecError) {
-        let conversation = &mut self.conversation;
-        metrics::counter!("meridian_malformed_packets_total").increment(1);
-        if error.reason == ReasonCode::PacketTooLarge {
-            conversation.tracer().refused_by(Limit::Packet);
-        }
-        tracing::debug!(peer = %conversation.context.peer.address, rule = error.rule, "Invalid packet received");
-        conversation.context.fault = Some(match refusals::is_proxy_header(&self.packets.input) {
-            true if conversation.accepted.is_none() => refusals::UNEXPECTED_PROXY_HEADER.into(),
-            _ => format!("invalid packet: {}", error.rule).into(),
-        });
-        if let (None, Some(version)) = (&conversation.accepted, error.version) {
-            self.packets.version = version;
-        }
-        conversation.session.malformed(error);
-        self.packets.input.clear();
-    }
-
-    /// Carries out all output of the session, and gives it the messages that wait for the client.
-    /// Returns whether a publish may have had to wait.
-    async fn act(&mut self) -> bool {
-        let (mut has_waited, mut has_replayed) = (false, false);
-        loop {
-            if self.conversation.context.take_back {
-                Box::pin(self.conversation.take_back()).await;
-            }
-            while let Some(output) = self.conversation.session.poll_output() {
-                let is_publish = matches!(output, Output::Publish { .. });
-                if let Some(waiting) = self.carry_out(output) {
-                    waiting.await;
-                    has_waited |= is_publish;
-                }
-            }
-            self.conversation.count_sent(&self.packets.take_sent());
-            let settled = self.conversation.settle();
-            submit(&self.conversation.broker, settled).await;
-            if self.conversation.ended.is_some() {
-                return has_waited;
-            }
-            let may_send = !self.packets.is_full();
-            let Some((mut scope, parts)) = self.conversation.parts() else {
-                return has_waited;
-            };
-            let subscriptions = &mut parts.subscriptions;
-            if subscriptions.areas.has_too_many_devices() {
-                Box::pin(unsubscribe::end_areas(scope, subscriptions)).await;
-                continue;
-            }
-            let has_pulled = may_send
-                && (parts.queue.pull(&mut scope, &mut parts.shared)
-                    | subscriptions.areas.send_changes(&mut scope));
-            if parts.shared.has_returned() {
-                for seq in Box::pin(parts.shared.give_back(&mut scope)).await {
-                    parts.queue.remove(seq);
-                }
-            }
-            if has_pulled {
-                continue;
-            }
-            if may_send && subscriptions.replays.is_due(&scope, &parts.queue) {
-                // One page at a time, so that the client is served while no event matches.
-                if !std::mem::replace(&mut has_replayed, true) {
-                    Box::pin(subscriptions.replays.bring(&mut scope, &mut parts.queue)).await;
-                    continue;
-                }
-                self.wakeups.searching = true;
-            }
-            let scans = &mut subscriptions.scans;
-            let Some(room @ 1..) = may_send.then(|| scans.room(&scope, &parts.queue)) else {
-                return has_waited;
-            };
-            let has_found = Box::pin(scans.bring(&mut scope, &mut parts.queue, room)).await;
-            self.wakeups.searching |= !has_found;
-            if !has_found {
-                return has_waited;
-            }
-        }
-    }
-
-    /// Hands one output of the session to its part. Returns the work that has to wait.
-    fn carry_out(&mut self, output: Output) -> Option<PendingWork<'_>> {
-        let may_send = self.conversation.ended.is_none() && !self.packets.is_full();
-        match output {
-            Output::Send(packet) => self.packets.send(&packet, &mut self.conversation.session),
-            Output::Connect(packet) => {
-                let (conversation, limits) = (&mut self.conversation, &mut self.limits);
-                let answer = connect::connect(packet, conversation, &mut self.packets, limits);
-                return Some(Box::pin(answer));
-            }
-            Output::Publish { publish } => return self.publish(publish),
-            Output::Release(id) => {
-                let (mut scope, parts) = self.conversation.parts()?;
-                let release = parts.publications.unreleased.release(&mut scope, id)?;
-                let release = release.try_submit(scope.broker)?;
-                return Some(Box::pin(submit(scope.broker, Some(release))));
-            }
-            Output::Subscribe(packet) => {
-                let (scope, parts) = self.conversation.parts()?;
-                let (published, queue) = (&mut parts.publications.published, &mut parts.queue);
-                let subscriptions = &mut parts.subscriptions;
-                let answer = subscriptions.subscribe(scope, packet, published, queue, may_send);
-                return Some(Box::pin(answer));
-            }
-            Output::Unsubscribe(packet) => {
-                let (scope, parts) = self.conversation.parts()?;
-                let (published, shared) = (&mut parts.publications.published, &mut parts.shared);
-                let known = &mut parts.subscriptions;
-                let answer =
-                    unsubscribe::unsubscribe(scope, packet, known, published, shared, &parts.queue);
-                return Some(Box::pin(answer));
-            }
-            Output::Dropped(dropped) => count_dropped(dropped, &self.conversation.broker.counters),
-            Output::Acknowledged { handle } => {
-                let (_, parts) = self.conversation.parts()?;
-                parts.queue.settled(&mut parts.shared, handle);
-            }
-            Output::Received { handle, packet_id } => {
-                let (_, parts) = self.conversation.parts()?;
-                parts.queue.settlement.received(handle, packet_id);
-            }
-            Output::Overtaken { handle } => {
-                let (scope, parts) = self.conversation.parts()?;
-                let again = parts.queue.owe_again(scope.broker, scope.link, handle);
-                return Some(Box::pin(submit(scope.broker, again)));
-            }
-            Output::Close {
-                will,
-                session_expiry_s,
-            } => self.conversation.end(will, session_expiry_s),
-        }
-        None
-    }
-
-    fn publishing(&mut self) -> Option<Publishing<'_>> {
-        let (scope, parts) = self.conversation.parts()?;
-        Some(Publishing {
-            scope,
-            publications: &mut parts.publications,
-            rates: &mut self.limits.rates,
-        })
-    }
-
-    fn publish(&mut self, publish: Publish) -> Option<PendingWork<'_>> {
-        let is_feed = |topic: &TopicName| self.conversation.broker.tracking.geo.is_feed(topic);
-        let is_feed = publish.topic.as_ref().is_some_and(is_feed);
-        let unread_bytes = self.packets.input.len();
-        let mut publishing = self.publishing()?;
-        publishing
-            .publications
-            .burst
-            .note_input(&publish, unread_bytes);
-        let may_repeat = publishing.may_repeat(&publish);
-        if is_feed || may_repeat {
-            let publishing = self.publishing()?;
-            return Some(Box::pin(feed::publish(publishing, publish, may_repeat)));
-        }
-        Some(match publishing.try_publish(publish)? {
-            Later::Full(map, submission) if submission.waits_only_for_room() => {
-                Box::pin(self.submit_and_answer(map, submission))
-            }
-            later => Box::pin(self.publishing()?.publish_later(later)),
-        })
     }
 }
 
