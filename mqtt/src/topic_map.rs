@@ -258,7 +258,8 @@ impl From<ScanCursor> for String {
 
 impl ScanCursor {
     /// Cursor at the next possible name, `topic/`.
-    fn behind(topic: &str) -> Self {
+    #[must_use]
+    pub fn behind(topic: &str) -> Self {
         Self(format!("{topic}/"))
     }
 }

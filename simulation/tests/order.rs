@@ -1,4 +1,5 @@
-//! Messages that are in no log stay behind the logged ones of their publisher.
+//! Messages that are in no log stay behind the logged ones of their publisher, and a retained
+//! message does not follow its replacement.
 
 use meridian_mqtt::packet::{Packet, PacketId, QoS};
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
@@ -6,7 +7,7 @@ use meridian_simulation::layout::{Layout, THREE_NODES};
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, Nanos, SECOND, Sim, SimRuntime};
 
 use crate::support::environment_with;
-use crate::support::failovers::call;
+use crate::support::failovers::{call, leader};
 
 const POSITIONS: &str = "gps/eu/van/position";
 const COMMANDS: &str = "cmd/eu/van";
@@ -77,4 +78,60 @@ fn a_message_of_qos_0_follows_the_acknowledged_ones_on_a_node_that_lags() {
         ("stop", QoS::AtMostOnce),
     ];
     assert_in_order(COMMANDS, &messages.map(|(text, qos)| (text.into(), qos)));
+}
+
+async fn retain(client: &mut Client, topic: &str, payload: &str) {
+    let id = PacketId::new(1);
+    client.send(&publish_packet(
+        topic,
+        payload,
+        QoS::AtLeastOnce,
+        true,
+        id,
+        false,
+    ));
+    let answer = client.receive(crate::support::WAIT_MAX).await;
+    assert!(matches!(answer, Received::Packet(Packet::PubAck(_))));
+}
+
+#[test]
+fn a_retained_message_does_not_follow_its_replacement_on_a_node_that_lags() {
+    const ON_SECOND_PAGE: &str = "t/eu/199";
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = environment_with(&sim, Layout::with_region("eu"));
+    let cluster = environment.cluster.clone();
+    let leading = leader(&cluster, "eu").id.0;
+    let lagging = cluster.others(leading).next().unwrap();
+    let (last, count) = call(&sim, CLIENTS, async move {
+        let sim = &environment.cluster.sim;
+        let mut publisher = connect(&environment, leading, "publisher").await;
+        for number in 0..200 {
+            retain(&mut publisher, &format!("t/eu/{number:03}"), "old").await;
+        }
+        let login = connect_packet("reader", false, 3600, None);
+        let mut reader = Client::open(&environment, lagging, login).await.unwrap().0;
+        environment.cluster.disks.lag(lagging, 1500 * MS);
+        assert!(
+            reader
+                .subscribe(&["t/eu/#".to_owned()], QoS::AtLeastOnce, |_, _| {})
+                .await
+        );
+        retain(&mut publisher, ON_SECOND_PAGE, "new").await;
+        sim.sleep_until(sim.now() + 200 * MS).await;
+        let (mut last, mut count) = (Vec::new(), 0);
+        while let Received::Packet(Packet::Publish(message)) =
+            reader.receive(sim.now() + 5 * SECOND).await
+        {
+            reader.acknowledge(Packet::PubAck, message.packet_id.unwrap());
+            count += 1;
+            if message.topic.as_ref().unwrap().as_str() == ON_SECOND_PAGE {
+                last.push(message.payload);
+            }
+        }
+        (last, count)
+    });
+    cluster.end();
+    assert_eq!(last, ["new"]);
+    assert_eq!(count, 200, "one message of each topic");
 }

@@ -17,6 +17,7 @@
 //! | `since`, `replays` | past events for its subscriptions |
 //! | `queue`, `groups` | messages for the client that wait for an acknowledgement |
 //! | `queued_events`, `settlement`, `loss_notice` | the queue's events, reports and losses |
+//! | `retained_order` | the retained messages that are on their way through the queue |
 //! | `commands` | commands of the HTTP API whose PUBACK is reported |
 
 mod alarm;
@@ -52,6 +53,7 @@ mod refusals;
 mod releases;
 mod replays;
 mod retained;
+mod retained_order;
 mod rights;
 mod scope;
 mod settlement;

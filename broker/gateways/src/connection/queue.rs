@@ -23,6 +23,7 @@ use super::link::AcceptedClient;
 use super::loss_notice::{LossNotice, NOTICE_HANDLE};
 use super::parked::ParkedShards;
 use super::queued_events::{EventLookup, QueuedEvents};
+use super::retained_order::RetainedOrder;
 use super::scope::{SessionScope, count_dropped, count_withheld};
 use super::settlement::Settlement;
 use super::submission::ShardSubmission;
@@ -62,6 +63,7 @@ pub(super) struct QueueProgress {
     /// There may be more in the queue.
     pub(super) more: bool,
     pub(super) settlement: Settlement,
+    pub(super) retained_order: RetainedOrder,
     events: QueuedEvents,
     notice: LossNotice,
     parked: ParkedShards,
@@ -72,8 +74,15 @@ pub(super) struct QueueProgress {
 }
 
 /// A quarter of a queue. With a page of this size, half of it is left for new messages.
-pub(super) fn page_bytes_max(home: &ShardState) -> u64 {
+fn page_bytes_max(home: &ShardState) -> u64 {
     home.settings().queue_bytes_max / 4
+}
+
+/// The size at which a page of retained or past messages for a session is closed. Above 0.
+pub(super) fn page_limit(broker: &Broker, link: &AcceptedClient) -> usize {
+    let home = broker.shards.get(link.home).home_state();
+    let bytes = home.map_or(u64::MAX, |home| page_bytes_max(&home));
+    usize::try_from(bytes).unwrap_or(usize::MAX).max(1)
 }
 
 impl QueueProgress {
@@ -343,6 +352,15 @@ impl QueueProgress {
                 )
             }
         };
+        let is_retained_copy = retain && matches!(item, QueueItem::Copy(_));
+        if !is_resumed
+            && self
+                .retained_order
+                .is_replaced(&message, ids, is_retained_copy)
+        {
+            self.remove(seq);
+            return PreparedEntry::Skipped;
+        }
         // No job sends at QoS 2, and such a flow must be completed.
         if qos != QoS::ExactlyOnce && withhold_outdated(scope, &message.properties, is_resumed) {
             self.remove(seq);

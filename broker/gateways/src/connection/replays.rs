@@ -16,7 +16,8 @@ use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{Reply, event_id, log};
 
 use super::published::PendingShards;
-use super::queue::QueueProgress;
+use super::queue::{QueueProgress, page_limit};
+use super::retained_order::RetainedOrder;
 use super::scope::SessionScope;
 
 /// The next page is read when fewer messages than this wait in the connection.
@@ -92,6 +93,8 @@ impl ClientReplays {
     /// Brings the next page.
     pub(super) async fn bring(&mut self, scope: &mut SessionScope<'_>, queue: &mut QueueProgress) {
         let Some(open) = &mut self.0 else { return };
+        // A past event must not pass for a retained message that never came through the queue.
+        queue.retained_order = RetainedOrder::default();
         let brought = match scope.link.handle.is_persistent() {
             true => open.bring_to_queue(scope).await,
             false => open.bring_to_outbox(scope).await,
@@ -166,8 +169,9 @@ impl OpenReplays {
             self.reader = ReplayReader::new(&broker.shards, replay).map(|it| (it, erasures));
         }
         let (reader, erasures) = self.reader.as_mut().ok_or(ReplayFailure::Unavailable)?;
+        let copy_bytes_max = page_limit(broker, scope.link);
         let page = reader
-            .next_page(&broker.shards, &broker.dispatch, &routes)
+            .next_page(&broker.shards, &broker.dispatch, &routes, copy_bytes_max)
             .await;
         let page = page.map_err(|error| {
             tracing::info!(client = %scope.link.client_id, %error, "A replay cannot read a shard");

@@ -26,7 +26,7 @@ use meridian_shard::{Offset, Reply, log};
 use prost::Message as _;
 
 use super::link::AcceptedClient;
-use super::queue::{QueueProgress, page_bytes_max};
+use super::queue::{QueueProgress, page_limit};
 use super::scope::SessionScope;
 
 /// Messages of one page.
@@ -133,12 +133,18 @@ impl Scan {
                 return false;
             }
         };
+        let mut cursor = answer.cursor.map(ScanCursor::from);
         for found in &answer.messages {
             if let (Some(topic), Some(retained)) = (topic(&found.topic), &found.retained) {
                 self.take(shard.index, (&topic, retained), page);
             }
+            // The other node does not know how many bytes the queue takes.
+            if page.is_full() {
+                cursor = Some(ScanCursor::behind(&found.topic));
+                break;
+            }
         }
-        self.go_on(answer.cursor.map(ScanCursor::from));
+        self.go_on(cursor);
         true
     }
 
@@ -366,10 +372,7 @@ impl RetainedScans {
             return RetainedPage::default();
         };
         let (had_postponed, is_persistent) = (scans.are_postponed(), link.handle.is_persistent());
-        let home = broker.shards.get(link.home);
-        let bytes_max = home.home_state().map_or(u64::MAX, |it| page_bytes_max(&it));
-        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        let room = (room, bytes_max.clamp(1, PAGE_BYTES_MAX));
+        let room = (room, page_limit(broker, link).min(PAGE_BYTES_MAX));
         let page = scans.next_page(broker, room, is_persistent).await;
         if scans.are_postponed() && !had_postponed {
             let (session, connection) = (Arc::clone(&link.handle), link.connection);
@@ -390,6 +393,7 @@ impl RetainedScans {
         room: usize,
     ) -> bool {
         let page = self.next_page(scope.broker, scope.link, room).await;
+        queue.retained_order.note_page(&page.queued);
         let has_found = !page.is_empty();
         if !has_found {
             // Many topics may have been visited for nothing: other tasks have their turn.

@@ -161,6 +161,7 @@ impl ClientSubscriptions {
             0
         };
         let page = self.scans.next_page(scope.broker, link, room).await;
+        queue.retained_order.note_page(&page.queued);
         if let Some(command) = self.command(&scope, &mut results, page.queued) {
             // SUBACK promises that no later publication is missed, so the home shard must know the
             // subscription.

@@ -230,3 +230,18 @@ fn a_tenant_replays_only_its_regions() {
     });
     assert_replays_only_acme(&node, "ann@acme");
 }
+
+#[test]
+fn a_replay_of_copies_waits_for_bytes_in_the_queue() {
+    let node = start("max_queued_bytes = \"100KB\"\n");
+    publish(
+        &node,
+        |n| ("cmd/hel/van/map".to_owned(), format!("{n:<16000}")),
+        0..60,
+    );
+    let filters = ["$since/1h/cmd/hel/van/#"];
+    let mut client = subscribed(&node, Version::V5, persistent("van"), &filters);
+    for expected in 0..60 {
+        assert_eq!(take(&mut client, 1), [expected]);
+    }
+}

@@ -128,3 +128,24 @@ fn a_clean_session_that_renews_its_subscription_gets_the_rest_of_its_retained_me
     let messages = client.messages_at_least(COUNT, Duration::from_millis(100));
     assert_eq!(messages.len(), COUNT);
 }
+
+#[test]
+fn retained_messages_from_another_node_wait_for_bytes_in_the_queue() {
+    let config = format!("{CONFIG}max_queued_bytes = \"100KB\"\n");
+    let cluster = Cluster::with_roles(&["share", "share", "share", "sessions"], &config);
+    cluster.lead(&[("meta", 0), ("default-0", 0), ("hel", 1), ("tku", 2)]);
+    let mut publisher = connected(&cluster.nodes[0], Version::V5, clean("publisher"));
+    for n in 0..40 {
+        let topic = format!("gps/hel/d{n:02}/note");
+        publisher.retain(&topic, &format!("{n:<16000}"), QoS::AtLeastOnce);
+    }
+    let mut client = subscribed(
+        &cluster.nodes[3],
+        Version::V5,
+        persistent("reader"),
+        &[NOTES],
+    );
+    for expected in 0..40 {
+        assert_eq!(take(&mut client, 1), [expected]);
+    }
+}

@@ -94,7 +94,8 @@ impl ReplayReader {
     }
 
     /// Returns the next messages for `routes`, which are of one session. A route that is in place
-    /// gets only the events before that place.
+    /// gets only the events before that place. The page ends when its copies for the queue have
+    /// `copy_bytes_max`.
     ///
     /// # Errors
     /// [`Unanswered`]. The reader has then passed events that no page has.
@@ -103,6 +104,7 @@ impl ReplayReader {
         shards: &Shards,
         dispatch: &Dispatch,
         routes: &[Arc<Route>],
+        copy_bytes_max: usize,
     ) -> Result<ReplayPage, Unanswered> {
         let begins_pass = self.cursors.values().all(|it| it.next >= it.end);
         let mut page = PageBuilder {
@@ -112,6 +114,7 @@ impl ReplayReader {
             items: Vec::new(),
             page: ReplayPage::default(),
             bytes: 0,
+            copy_bytes: 0,
         };
         // Younger shards first: a pass with an event of one has all earlier events of its topics.
         let mut beginning: Vec<_> = self.cursors.values_mut().filter(|_| begins_pass).collect();
@@ -129,7 +132,8 @@ impl ReplayReader {
                 .iter_mut()
                 .filter(|(_, it)| !it.read.is_empty());
             let oldest = open.min_by_key(|(_, it)| (it.read[0].1.at_ms, it.shard));
-            let Some((name, cursor)) = oldest.filter(|_| page.bytes < PAGE_BYTES_MAX) else {
+            let has_room = page.bytes < PAGE_BYTES_MAX && page.copy_bytes < copy_bytes_max;
+            let Some((name, cursor)) = oldest.filter(|_| has_room) else {
                 break;
             };
             let (offset, event) = cursor.read.pop_front().expect("it is not empty");
@@ -193,6 +197,8 @@ struct PageBuilder<'a> {
     items: Vec<SessionItem>,
     page: ReplayPage,
     bytes: usize,
+    /// The part of `bytes` that counts for the size of the queue.
+    copy_bytes: usize,
 }
 
 impl PageBuilder<'_> {
@@ -228,6 +234,7 @@ impl PageBuilder<'_> {
                 let mut item = message.item(&to, home.epoch.0, is_ref, subscriptions);
                 item.name_event(source, offset);
                 self.bytes += item.bytes();
+                self.copy_bytes += if is_ref { 0 } else { item.bytes() };
                 self.items.push(item);
             } else {
                 let (message, now_ms) = (
