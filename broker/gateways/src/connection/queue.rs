@@ -353,16 +353,12 @@ impl QueueProgress {
             }
         };
         let is_retained_copy = retain && matches!(item, QueueItem::Copy(_));
-        if !is_resumed
-            && self
-                .retained_order
-                .is_replaced(&message, ids, is_retained_copy)
-        {
-            self.remove(seq);
-            return PreparedEntry::Skipped;
-        }
+        let order = &mut self.retained_order;
+        let is_replaced = !is_resumed && order.is_replaced(&message, ids, is_retained_copy);
         // No job sends at QoS 2, and such a flow must be completed.
-        if qos != QoS::ExactlyOnce && withhold_outdated(scope, &message.properties, is_resumed) {
+        if is_replaced
+            || qos != QoS::ExactlyOnce && withhold_outdated(scope, &message.properties, is_resumed)
+        {
             self.remove(seq);
             return PreparedEntry::Skipped;
         }

@@ -1,7 +1,7 @@
 //! Keeps a retained message from following its replacement.
 //!
-//! `scans ─► page ─► queue ─► **retained order** ─► session`. A page is read before it is queued, so
-//! a newer message of one of its topics may get into the queue first.
+//! `scans ─► page ─► queue ─► **retained order** ─► session`. A page is read before it is queued,
+//! so a newer message of one of its topics may get into the queue first.
 
 use meridian_core::router::RoutedMessage;
 use meridian_shard::log;
