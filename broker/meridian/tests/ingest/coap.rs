@@ -187,14 +187,20 @@ fn a_reset_ends_one_observation_and_keeps_its_message() {
     assert_eq!(truck.notification().payload, b"ring");
 }
 
-#[test]
-fn messages_that_expire_for_an_unobserved_topic_are_not_sent_and_block_no_others() {
+/// The session of the truck subscribes to `lock` and `ring`, but the truck observes only `ring`.
+fn start_with_unobserved_lock() -> (Ingest, Device, Client) {
     let (ingest, port) = start();
     Device::plain(port).observe("cmd/hel/truck/lock");
     let mut truck = Device::plain(port);
     truck.observe("cmd/hel/truck/ring");
     let mut operator = Client::tcp(ingest.broker.mqtt, Version::V5);
     operator.login(Login::new("operator"));
+    (ingest, truck, operator)
+}
+
+#[test]
+fn messages_that_expire_for_an_unobserved_topic_are_not_sent_and_block_no_others() {
+    let (ingest, mut truck, mut operator) = start_with_unobserved_lock();
     // More than the window of the session holds.
     for id in 1..=20 {
         let mut packet = publication("cmd/hel/truck/lock", "old", QoS::AtLeastOnce, id);
@@ -222,12 +228,7 @@ fn messages_that_expire_for_an_unobserved_topic_are_not_sent_and_block_no_others
 
 #[test]
 fn the_messages_of_a_topic_that_was_left_for_good_block_no_others() {
-    let (ingest, port) = start();
-    Device::plain(port).observe("cmd/hel/truck/lock");
-    let mut truck = Device::plain(port);
-    truck.observe("cmd/hel/truck/ring");
-    let mut operator = Client::tcp(ingest.broker.mqtt, Version::V5);
-    operator.login(Login::new("operator"));
+    let (ingest, mut truck, mut operator) = start_with_unobserved_lock();
     for _ in 0..20 {
         operator.publish("cmd/hel/truck/lock", "old", QoS::AtLeastOnce);
     }
