@@ -236,6 +236,18 @@ async fn a_row_that_a_unique_index_of_the_user_refuses_becomes_a_dead_letter() {
         dead.starts_with("10|") && dead.contains("one_of_two"),
         "{dead}"
     );
+    // An index on a partition only. The alert `t-2` has the device and the time of `s-2`.
+    postgres.query(
+        "alter table alerts rename to old; \
+         create table alerts (like old, unique (device, time, event_id)) \
+             partition by range (time); \
+         alter table alerts attach partition old default; \
+         create unique index on old (device, time)",
+    );
+    let batch = [record("s", 2), record("t", 2)];
+    let confirmed = sink.write(&batch, &cursors(20)).await;
+    assert_eq!(confirmed.unwrap().dead_letters, 1);
+    assert_eq!(places(&postgres), rest);
 }
 
 #[tokio::test]

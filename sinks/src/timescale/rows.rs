@@ -152,9 +152,12 @@ impl SqlTable {
         &self,
         work: &Transaction<'_>,
     ) -> Result<String, tokio_postgres::Error> {
+        // The user's index may be on a partition only. Unlike `pg_partition_tree`,
+        // `pg_partition_root` locks no partition.
         let select = "select from pg_index own where indrelid = $1::regclass \
-            and exists (select from pg_index where indrelid = own.indrelid \
-                and indexrelid <> own.indexrelid and (indisunique or indisexclusion)) \
+            and exists (select from pg_index where (indisunique or indisexclusion) \
+                and coalesce(pg_partition_root(indrelid)::oid, indrelid) = own.indrelid \
+                and coalesce(pg_partition_root(indexrelid)::oid, indexrelid) <> own.indexrelid) \
             and indisunique and indisvalid and indimmediate and indpred is null \
             and indexprs is null and indnatts = indnkeyatts \
             and $2 = (select string_agg(attname, ',' order by attname) from pg_attribute \

@@ -267,6 +267,23 @@ async fn released_tables_are_extended_and_stay_usable_for_the_release() {
         postgres.query("select max(version) from meridian_migrations"),
         "1"
     );
+    // Unique indexes of the user refuse a new alert and a new correction, but no repeated one.
+    postgres.query(
+        "create unique index own_alerts on alerts (device, time); \
+         create unique index own_corrections on corrections (device)",
+    );
+    let mut batch = one_of_each().to_vec();
+    batch.push(alert(Alert {
+        event_id: "s-9".into(),
+        ..entry(0)
+    }));
+    batch.push(correction("t", 7, Some(entry(-60)), Some(entry(5))));
+    let written = writer.sink.write_records(&batch, &writer.cursors).await;
+    assert_eq!(written.unwrap().dead_letters, 2);
+    let dead = "select substring(reason from 'own_[a-z]+') from meridian_dead_letters order by 1";
+    assert_eq!(postgres.query(dead), "own_alerts\nown_corrections");
+    assert_eq!(times(&postgres), ["-60", "0"]);
+    assert_eq!(postgres.query("select event_id from corrections"), "s-3");
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Messages of clients in PostgreSQL.
 
+use meridian_sinks::timescale::TimescaleSink;
 use meridian_sinks::{Cursors, Record, Sink, SinkError};
 use serde_json::{Value, json};
 
@@ -118,6 +119,33 @@ async fn messages_and_events_are_written_once_with_one_cursor_and_can_be_joined(
             .ends_with("|34|40.7128|-74.006"),
         "{joined}"
     );
+    unique_indexes_of_the_user_refuse_only_new_rows(&postgres, &mut second).await;
+}
+
+/// Continues with hypertables that hold the offsets 0 to 39 of shard `s`.
+async fn unique_indexes_of_the_user_refuse_only_new_rows(
+    postgres: &Postgres,
+    sink: &mut TimescaleSink,
+) {
+    let hypertables = "timescaledb_information.hypertables where hypertable_schema = 'public'";
+    assert_eq!(postgres.count(hypertables), 3);
+    postgres.query(
+        "create unique index own_positions on positions (device, time); \
+         create unique index own_alerts on alerts (device, time); \
+         create unique index own_messages on meridian_messages (device, time)",
+    );
+    // The rows of shard `t` have the devices and times of stored rows, but other ids.
+    let batch = [mixed("s", 34, 46), mixed("t", 5, 8)].concat();
+    let confirmed = sink.write_records(&batch, &cursors(46)).await.unwrap();
+    assert_eq!(confirmed.dead_letters, 3);
+    let dead = "select shard, \"offset\", substring(reason from 'own_[a-z]+') \
+                from meridian_dead_letters order by 2";
+    assert_eq!(
+        postgres.query(dead),
+        "t|5|own_alerts\nt|6|own_messages\nt|7|own_positions"
+    );
+    let events = postgres.count("positions") + postgres.count("alerts");
+    assert_eq!((postgres.count("meridian_messages"), events), (21, 4 + 21));
 }
 
 #[tokio::test]
