@@ -4,6 +4,7 @@
 //! clients are not known at that time. So a rule counts for all names that begin like one of its
 //! patterns.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
@@ -84,21 +85,64 @@ pub struct ClientLimitError {
     limit: usize,
 }
 
-/// Checks a change of the rules of the provider, or of one tenant.
+/// An upper bound of what one client gets, so that a small change need not read all stored rules.
+#[derive(Debug, Default)]
+pub(super) struct LoadBounds {
+    /// The sum of all rules that were ever set. A rule adds at most its own counts to any client.
+    added: FilterCounts,
+    /// For the provider and each tenant: the most that one client got when the rules were last
+    /// read, and `added` before that.
+    measured: BTreeMap<Option<Box<str>>, (FilterCounts, FilterCounts)>,
+}
+
+impl LoadBounds {
+    pub(super) fn added(&self) -> FilterCounts {
+        self.added
+    }
+
+    /// Counts a rule. It must be stored already: a reader that finds it in `added` must also find
+    /// it among the rules.
+    pub(super) fn add(&mut self, rule: &RuleLoad) {
+        self.added = sum(self.added, rule.counts);
+    }
+
+    /// Makes all bounds exceed the limits, after a change that is too large to count.
+    pub(super) fn exhaust(&mut self) {
+        self.added = sum(self.added, LIMITS.map(|(_, limit)| limit + 1));
+    }
+
+    /// `added` is from before the rules were read.
+    pub(super) fn note(&mut self, owner: Option<&str>, most: FilterCounts, added: FilterCounts) {
+        self.measured.insert(owner.map(Into::into), (most, added));
+    }
+
+    /// Whether no client of `owner` can exceed a limit with the `new` rules.
+    pub(super) fn has_room(&self, owner: Option<&str>, new: &[&RuleLoad]) -> bool {
+        let Some((most, added_before)) = self.measured.get(&owner.map(Into::into)) else {
+            return false;
+        };
+        let added = new.iter().map(|rule| rule.counts).fold(self.added, sum);
+        (0..LIMITS.len()).all(|at| most[at] + added[at] - added_before[at] <= LIMITS[at].1)
+    }
+}
+
+/// Checks a change of the rules of the provider, or of one tenant. Returns the most that one client
+/// gets before it.
 ///
 /// # Errors
 /// One client could get more than a limit allows, and more than before.
-pub fn check_client_limits<'a>(
+pub(super) fn check_client_limits<'a>(
     before: impl Iterator<Item = &'a RuleLoad>,
     after: impl Iterator<Item = &'a RuleLoad>,
-) -> Result<(), ClientLimitError> {
-    let counts = most(before).into_iter().zip(most(after));
+) -> Result<FilterCounts, ClientLimitError> {
+    let most_before = most(before);
+    let counts = most_before.into_iter().zip(most(after));
     for ((kind, limit), (before, count)) in LIMITS.into_iter().zip(counts) {
         if count > limit.max(before) {
             return Err(ClientLimitError { kind, count, limit });
         }
     }
-    Ok(())
+    Ok(most_before)
 }
 
 /// The most that one client could get by its user and by its client id together.
@@ -141,15 +185,59 @@ fn counts_of(rules: &[(&str, &RuleLoad)]) -> FilterCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClusterRule, RuleEffect, RuleText};
+    use crate::{ClusterRule, ClusterRules, RuleChanges, RuleEffect, RuleText};
 
-    fn load(user: &str, placeholders: usize) -> RuleLoad {
+    fn rule(user: &str, placeholders: usize) -> ClusterRule {
         let text = RuleText {
             users: Some(vec![user.to_owned()]),
             publish: vec!["a/%c".to_owned(); placeholders],
             ..RuleText::default()
         };
-        ClusterRule::new(&text).unwrap().load()
+        ClusterRule::new(&text).unwrap()
+    }
+
+    fn load(user: &str, placeholders: usize) -> RuleLoad {
+        rule(user, placeholders).load()
+    }
+
+    /// One rule for each of `users`, with the user as its id.
+    fn rules_of(users: impl IntoIterator<Item = String>) -> RuleChanges {
+        let named = |user: String| (user.as_str().into(), Some(rule(&user, 0)));
+        RuleChanges {
+            rules: users.into_iter().map(named).collect(),
+            ..RuleChanges::default()
+        }
+    }
+
+    fn check(stored: &ClusterRules, user: &str) -> Result<(), usize> {
+        let checked = stored.check_client_limits(None, |_| false, &[&load(user, 0)]);
+        checked.map_err(|error| error.count)
+    }
+
+    #[test]
+    fn rules_that_come_one_by_one_seldom_read_the_stored_ones() {
+        let (stored, mut readings) = (ClusterRules::default(), 0);
+        for user in (1000..2000).map(|at| format!("van-{at}")) {
+            readings += usize::from(!stored.bounds.lock().has_room(None, &[&load(&user, 0)]));
+            assert_eq!(check(&stored, &user), Ok(()));
+            stored.change(rules_of([user]));
+        }
+        assert_eq!(readings, 5);
+    }
+
+    #[test]
+    fn a_limit_holds_for_rules_that_were_stored_after_the_last_check() {
+        let meeting = |count: usize| rules_of((0..count).map(|at| format!("*-depot-{at}")));
+        for (count, replaces) in [(249, false), (250, false), (250, true), (1001, false)] {
+            let stored = ClusterRules::default();
+            assert_eq!(check(&stored, "*-new"), Ok(()));
+            match replaces {
+                true => stored.replace(meeting(count)),
+                false => _ = stored.change(meeting(count)),
+            }
+            let expected = if count < 250 { Ok(()) } else { Err(count + 1) };
+            assert_eq!(check(&stored, "*-new"), expected, "{count} {replaces}");
+        }
     }
 
     #[test]

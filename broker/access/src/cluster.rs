@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::client_ids;
+use super::client_limits::{ClientLimitError, LoadBounds, RuleLoad, check_client_limits};
 use super::cluster_rule::ClusterRule;
 use super::file::AccessRule;
 use super::index::{NameIndex, id_with_user};
@@ -241,18 +242,24 @@ impl PreparedChanges {
 
 /// This node's copy of the rules of the cluster.
 #[derive(Debug, Default)]
-pub struct ClusterRules(pub(super) RwLock<IndexedRules>);
+pub struct ClusterRules {
+    pub(super) indexed: RwLock<IndexedRules>,
+    pub(super) bounds: Mutex<LoadBounds>,
+}
 
 impl ClusterRules {
     /// Makes all changes at once. Only one thread may change the rules.
     pub fn change(&self, changes: RuleChanges) -> ChangedTenants {
-        let changes = PreparedChanges::new(changes, &self.0.read());
+        let changes = PreparedChanges::new(changes, &self.indexed.read());
         let tenants = changes.tenants();
         if changes.rules.len() > LOCKED_RULES_MAX {
-            let copy = self.0.read().clone();
+            let copy = self.indexed.read().clone();
             self.swap(copy, changes);
         } else if !tenants.is_empty() {
-            changes.make(&mut self.0.write());
+            changes.make(&mut self.indexed.write());
+            for rule in changes.rules.iter().filter_map(|(_, rule)| rule.as_ref()) {
+                self.bounds.lock().add(&rule.load());
+            }
         }
         tenants
     }
@@ -267,31 +274,56 @@ impl ClusterRules {
     fn swap(&self, mut rules: IndexedRules, changes: PreparedChanges) {
         changes.make(&mut rules);
         // Freed after the lock is released.
-        let _former = std::mem::replace(&mut *self.0.write(), rules);
+        let _former = std::mem::replace(&mut *self.indexed.write(), rules);
+        self.bounds.lock().exhaust();
+    }
+
+    /// Checks `new` rules of a tenant, or else of the provider. They come instead of the stored
+    /// rules whose ids are `changed`.
+    ///
+    /// # Errors
+    /// One client could get more than a limit allows, and more than before.
+    pub fn check_client_limits(
+        &self,
+        owner: Option<&str>,
+        changed: impl Fn(&str) -> bool,
+        new: &[&RuleLoad],
+    ) -> Result<(), ClientLimitError> {
+        if self.bounds.lock().has_room(owner, new) {
+            return Ok(());
+        }
+        let added = self.bounds.lock().added();
+        let stored = self.find("", usize::MAX, |_, rule| rule.tenant() == owner);
+        let loads = Vec::from_iter(stored.iter().map(|(id, rule)| (&**id, rule.load())));
+        let kept = loads.iter().filter(|(id, _)| !changed(id));
+        let after = kept.map(|(_, load)| load).chain(new.iter().copied());
+        let most = check_client_limits(loads.iter().map(|(_, load)| load), after)?;
+        self.bounds.lock().note(owner, most, added);
+        Ok(())
     }
 
     /// Whether `tenant` has ever had a rule about topics.
     #[must_use]
     pub fn is_enforced_by(&self, tenant: &str) -> bool {
-        self.0.read().enforced_tenants.contains(tenant)
+        self.indexed.read().enforced_tenants.contains(tenant)
     }
 
     /// Whether the provider has ever had a rule about topics in the cluster.
     #[must_use]
     pub fn is_enforced(&self) -> bool {
-        self.0.read().is_enforced
+        self.indexed.read().is_enforced
     }
 
     /// Number of rules.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.0.read().by_id.len()
+        self.indexed.read().by_id.len()
     }
 
     /// The rule with this id.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<Arc<ClusterRule>> {
-        self.0.read().by_id.get(id).cloned()
+        self.indexed.read().by_id.get(id).cloned()
     }
 
     /// The first `limit` rules behind the id `after` that are `wanted`, by id.
@@ -314,7 +346,7 @@ impl ClusterRules {
 
     /// A search holds the lock for one part only: behind a waiting change, clients would wait too.
     fn rules_after(&self, after: &str) -> Vec<(Arc<str>, Arc<ClusterRule>)> {
-        let rules = self.0.read();
+        let rules = self.indexed.read();
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         let part = rules.by_id.range::<str, _>(behind).take(LOCKED_RULES_MAX);
         let part = part.map(|(id, rule)| (Arc::clone(id), Arc::clone(rule)));

@@ -69,7 +69,7 @@ impl Access {
         let file = self.rules.read().clone();
         let own = client.own.map(OwnRules::rules);
         let client = NamedClient::new(client, tenant.as_ref());
-        let cluster = self.cluster.0.read();
+        let cluster = self.cluster.indexed.read();
         if file.is_none() && own.is_none() && !cluster.is_enforced_for(client.tenant) {
             return "without access rules, clients may not publish to geo/ (auth.publish_geo)"
                 .to_owned();

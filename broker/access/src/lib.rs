@@ -29,7 +29,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-pub use client_limits::{ClientLimitError, RuleLoad, check_client_limits};
+pub use client_limits::{ClientLimitError, RuleLoad};
 pub use cluster::{ChangedTenants, ClusterRules, RuleChanges};
 pub use cluster_rule::ClusterRule;
 pub use explain::RequestedTopic;
@@ -159,7 +159,7 @@ impl Access {
         let bindings = file.as_deref().map(AccessRules::bindings);
         let tenant = self.tenant_of(client);
         let client = NamedClient::new(client, tenant.as_ref());
-        let cluster = self.cluster.0.read();
+        let cluster = self.cluster.indexed.read();
         cluster.may_connect(bindings.unwrap_or_default(), client)
     }
 
@@ -173,7 +173,7 @@ impl Access {
         let own = client.own.map(OwnRules::rules);
         let tenant = self.tenant_of(client);
         let client = NamedClient::new(client, tenant.as_ref());
-        let cluster = self.cluster.0.read();
+        let cluster = self.cluster.indexed.read();
         if rules.is_none() && own.is_none() && !cluster.is_enforced_for(client.tenant) {
             let rights = match tenant {
                 Some(tenant) => Arc::new(self.open.open_inside(tenant)),

@@ -79,7 +79,7 @@ fn nothing_is_allowed_when_the_last_rule_is_removed() {
 
 /// The groups about topics, and those of bindings, that a client is compared with.
 fn candidate_counts(access: &Access, client: NamedClient<'_>) -> [usize; 2] {
-    let rules = access.cluster().0.read();
+    let rules = access.cluster().indexed.read();
     let kinds: [fn(&RuleIndex) -> &GroupIndex; 2] =
         [|index| &index.topics, |index| &index.bindings];
     kinds.map(|kind| {
@@ -117,7 +117,7 @@ fn a_client_is_compared_with_few_of_many_rules_for_all_or_for_its_user() {
     });
     change(&access, &Vec::from_iter((100..).zip(rules.map(Some))));
     assert_eq!(candidate_counts(&access, named)[0], before + 1);
-    let rules = access.cluster().0.read();
+    let rules = access.cluster().indexed.read();
     let first = rules.candidates(named, |index| &index.bindings).1.next();
     assert!(first.unwrap().first().json().contains("x500"));
     let merged = rules

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_access::check_client_limits;
 use meridian_auth::{ClusterUser, Tenant};
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
@@ -93,13 +92,9 @@ fn check_clients(plan: &AccountPlan, node: &Node) -> Result<(), HttpProblem> {
     let mut owners = BTreeSet::new();
     owners.extend(added().map(|rule| rule.tenant()));
     for owner in owners {
-        let stored = known.find("", usize::MAX, |_, rule| rule.tenant() == owner);
-        let loads = stored.iter().map(|(id, rule)| (&**id, rule.load()));
-        let loads = Vec::from_iter(loads);
-        let kept = loads.iter().filter(|(id, _)| !changed.contains(id));
         let new = added().filter(|rule| rule.tenant() == owner);
-        let after = (kept.map(|(_, load)| load)).chain(new.map(|rule| &rule.load));
-        check_client_limits(loads.iter().map(|(_, load)| load), after)
+        let new = Vec::from_iter(new.map(|rule| &rule.load));
+        (known.check_client_limits(owner, |id| changed.contains(id), &new))
             .map_err(|error| HttpProblem::conflict(error.to_string()))?;
     }
     Ok(())
