@@ -106,24 +106,8 @@ struct Connection<S> {
 
 /// Serves one client from its first byte to its last.
 pub async fn serve<S: ClientStream>(stream: S, peer: Box<ClientOrigin>, broker: Arc<Broker>) {
-    let now = runtime::now();
-    let session = Session::new(Arc::clone(&broker.session_limits), peer.since);
-    let deadline = session
-        .poll_timeout()
-        .unwrap_or(now + Duration::from_secs(3600));
     broker.counters.connected();
-    let mut connection = Connection {
-        packets: PacketStream::new(stream, peer.address, broker.session_limits.max_packet),
-        limits: Box::new(ReadLimits::new(now)),
-        wakeups: Wakeups::new(deadline),
-        conversation: Conversation {
-            context: Box::new(ClientContext::new(*peer, &broker)),
-            broker,
-            session,
-            accepted: None,
-            ended: None,
-        },
-    };
+    let mut connection = Connection::new(stream, peer, broker);
     let reason = connection.run().await;
     let (conversation, packets) = (&mut connection.conversation, &mut connection.packets);
     let has_input = !packets.input.is_empty();
@@ -139,6 +123,29 @@ pub async fn serve<S: ClientStream>(stream: S, peer: Box<ClientOrigin>, broker: 
 }
 
 impl<S: ClientStream> Connection<S> {
+    /// Not a part of [`serve`], whose future would keep room for a second session: a variable that
+    /// was borrowed stays in a future even after its value has moved.
+    #[allow(clippy::boxed_local, reason = "the box is freed here")]
+    fn new(stream: S, peer: Box<ClientOrigin>, broker: Arc<Broker>) -> Self {
+        let now = runtime::now();
+        let session = Session::new(Arc::clone(&broker.session_limits), peer.since);
+        let deadline = session
+            .poll_timeout()
+            .unwrap_or(now + Duration::from_secs(3600));
+        Connection {
+            packets: PacketStream::new(stream, peer.address, broker.session_limits.max_packet),
+            limits: Box::new(ReadLimits::new(now)),
+            wakeups: Wakeups::new(deadline),
+            conversation: Conversation {
+                context: Box::new(ClientContext::new(*peer, &broker)),
+                broker,
+                session,
+                accepted: None,
+                ended: None,
+            },
+        }
+    }
+
     /// Runs until the connection is over. Returns the reason.
     async fn run(&mut self) -> &'static str {
         loop {
@@ -370,6 +377,6 @@ mod tests {
             ("handle", size_of::<SessionHandle>()),
         ];
         let sum: usize = sizes.iter().map(|(_, size)| size).sum();
-        assert!(sum < 2600, "{sizes:?}");
+        assert!(sum < 2300, "{sizes:?}");
     }
 }

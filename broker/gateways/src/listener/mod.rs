@@ -335,7 +335,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
     });
     trace(&acceptor, accepted.address, "accepted");
     if matches!(acceptor.transport, ListenerTransport::Tcp) {
-        connection::serve(accepted.stream, peer, acceptor.broker).await;
+        spawn_connection(accepted.stream, peer, acceptor.broker, accepted.slot);
     } else {
         let handshake = Box::pin(take_turn(
             accepted.stream,
@@ -356,8 +356,9 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
                 if let ListenerTransport::HttpIngest(_, ingest) = acceptor.transport {
                     // Boxed, because MQTT connections need no room for it.
                     Box::pin(ingest::serve(handshaken.stream, *peer, ingest, stop)).await;
+                    drop(accepted.slot);
                 } else {
-                    connection::serve(handshaken.stream, peer, acceptor.broker).await;
+                    spawn_connection(handshaken.stream, peer, acceptor.broker, accepted.slot);
                 }
             }
             Err(error) => {
@@ -366,7 +367,19 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
             }
         }
     }
-    drop(accepted.slot);
+}
+
+/// Serves MQTT in a task of its own, so that an idle connection holds no room for its handshake.
+fn spawn_connection<S: connection::ClientStream + 'static>(
+    stream: S,
+    peer: Box<ClientOrigin>,
+    broker: Arc<Broker>,
+    slot: ConnectionSlot,
+) {
+    tokio::spawn(async move {
+        connection::serve(stream, peer, broker).await;
+        drop(slot);
+    });
 }
 
 /// When the handshake of a socket is given up that was accepted at `since`. The time limit for the
