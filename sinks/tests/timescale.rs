@@ -247,6 +247,11 @@ async fn a_row_that_a_unique_index_of_the_user_refuses_becomes_a_dead_letter() {
     let batch = [record("s", 2), record("t", 2)];
     let confirmed = sink.write(&batch, &cursors(20)).await;
     assert_eq!(confirmed.unwrap().dead_letters, 1);
+    // The sink's table is itself a partition.
+    postgres.query("alter table alerts rename to parent; alter table old rename to alerts");
+    let batch = [record("s", 2), record("u", 2)];
+    let confirmed = sink.write(&batch, &cursors(20)).await;
+    assert_eq!(confirmed.unwrap().dead_letters, 1);
     assert_eq!(places(&postgres), rest);
 }
 

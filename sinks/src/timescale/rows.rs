@@ -156,8 +156,9 @@ impl SqlTable {
         // `pg_partition_root` locks no partition.
         let select = "select from pg_index own where indrelid = $1::regclass \
             and exists (select from pg_index where (indisunique or indisexclusion) \
-                and coalesce(pg_partition_root(indrelid)::oid, indrelid) = own.indrelid \
-                and coalesce(pg_partition_root(indexrelid)::oid, indexrelid) <> own.indexrelid) \
+                and own.indrelid in (indrelid, pg_partition_root(indrelid)::oid) \
+                and indexrelid <> own.indexrelid \
+                and pg_partition_root(indexrelid)::oid is distinct from own.indexrelid) \
             and indisunique and indisvalid and indimmediate and indpred is null \
             and indexprs is null and indnatts = indnkeyatts \
             and $2 = (select string_agg(attname, ',' order by attname) from pg_attribute \
