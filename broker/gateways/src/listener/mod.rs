@@ -298,7 +298,7 @@ struct Handshaken {
     is_foreign_page: bool,
 }
 
-/// Takes an accepted socket through its handshake, and serves MQTT or HTTP on it.
+/// Takes an accepted socket through its handshake, and then serves HTTP or hands MQTT to a task.
 async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
     let mut stop = acceptor.stop.clone();
     let deadline = handshake_deadline(&acceptor.broker, accepted.since);
@@ -354,7 +354,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
                 peer.certificate_check = handshaken.certificate_check;
                 peer.is_foreign_page = handshaken.is_foreign_page;
                 if let ListenerTransport::HttpIngest(_, ingest) = acceptor.transport {
-                    // Boxed, because MQTT connections need no room for it.
+                    // Boxed, because MQTT handshakes need no room for it.
                     Box::pin(ingest::serve(handshaken.stream, *peer, ingest, stop)).await;
                     drop(accepted.slot);
                 } else {
