@@ -7,11 +7,14 @@
 #![forbid(unsafe_code)]
 
 mod key;
+mod mistake;
 mod reader;
+mod region_names;
+mod toml_text;
 pub mod units;
 
 pub use key::Key;
-pub use reader::{
-    KeyDescription, Mistake, SettingsReader, ValueKind, environment, parse_table, region_mistake,
-    toml_mistake, unusual_character,
-};
+pub use mistake::Mistake;
+pub use reader::{KeyDescription, SettingsReader, ValueKind, environment};
+pub use region_names::{region_mistake, unusual_character};
+pub use toml_text::{parse_table, toml_mistake};

@@ -1,39 +1,16 @@
 //! Reads keys by their path, and reports those that the program does not know.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value as Json, json};
 use toml::Value;
 
+use crate::mistake::Mistake;
+use crate::region_names::region_mistake;
+use crate::toml_text::parse_table;
 use crate::units::{self, Unit};
-
-/// One mistake in a configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mistake {
-    /// Path of the key: `section.key`.
-    pub key: String,
-    /// Description of the mistake, and how to correct it.
-    pub what: String,
-}
-
-impl Mistake {
-    /// Creates a mistake at `key`.
-    pub fn new(key: impl Into<String>, what: impl Into<String>) -> Self {
-        Mistake {
-            key: key.into(),
-            what: what.into(),
-        }
-    }
-}
-
-impl fmt::Display for Mistake {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.key, self.what)
-    }
-}
 
 /// Kind of value that a key has.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,118 +79,6 @@ pub fn environment() -> Result<Vec<(String, String)>, String> {
             )),
         })
         .collect()
-}
-
-/// The longest name of a region, bytes.
-const REGION_BYTES_MAX: usize = 1024;
-
-/// Returns the reason why `level` cannot be the name of a region, or of another topic level that
-/// the broker routes by.
-#[must_use]
-pub fn region_mistake(level: &str) -> Option<String> {
-    let reason = if level.is_empty() {
-        "a topic level needs at least one character"
-    } else if level.len() > REGION_BYTES_MAX {
-        return Some(format!(
-            "a name of {} bytes is too long: at most {REGION_BYTES_MAX} are allowed",
-            level.len()
-        ));
-    } else if level.contains(['/', '+', '#']) {
-        "a topic level must not contain `/`, `+` or `#`"
-    } else if level.contains(char::is_control) {
-        "a topic level must not contain control characters"
-    } else if level.starts_with('$') {
-        "names that begin with `$` are reserved for the broker"
-    } else if level == "meta" || level.starts_with("default-") {
-        "the name is reserved for a shard of the broker"
-    } else {
-        return None;
-    };
-    Some(format!(
-        "`{}` cannot be used: {reason}",
-        level.escape_debug()
-    ))
-}
-
-/// Returns the first character of a region's name that is probably a typing mistake: anything but a
-/// letter, digit, `-`, `_` or `.`.
-#[must_use]
-pub fn unusual_character(region: &str) -> Option<char> {
-    region
-        .chars()
-        .find(|&c| !c.is_alphanumeric() && !matches!(c, '-' | '_' | '.'))
-}
-
-/// Reads TOML.
-///
-/// # Errors
-/// Names the line, and does not quote it: it may hold a secret.
-pub fn parse_table(text: &str) -> Result<toml::Table, Mistake> {
-    toml::from_str(text).map_err(|error| toml_mistake(text, &error))
-}
-
-/// Describes an error of the TOML parser: the line, and the known key that was probably meant. Does
-/// not quote the line, which may hold a secret.
-#[must_use]
-pub fn toml_mistake(text: &str, error: &toml::de::Error) -> Mistake {
-    let start = error.span().map_or(0, |span| span.start.min(text.len()));
-    let line = 1 + text.as_bytes()[..start]
-        .iter()
-        .filter(|byte| **byte == b'\n')
-        .count();
-    let message = error.message().replace('\n', ", ");
-    let problem = unknown_key(&message)
-        .or_else(|| duplicate_key(text.get(error.span()?)?, &message))
-        .or_else(|| wrong_type(text.lines().nth(line - 1)?, &message))
-        .unwrap_or(message);
-    Mistake::new(format!("line {line}"), problem)
-}
-
-/// Adds the key, which is the text that the parser points at, to the message `duplicate key`.
-fn duplicate_key(key: &str, message: &str) -> Option<String> {
-    (message == "duplicate key").then(|| {
-        format!("duplicate key `{key}`: a key or a section may be written only once; merge the two")
-    })
-}
-
-/// Rewrites a message such as `invalid type: string "hunter2", expected a sequence`: with the key
-/// of the line, and without the value.
-fn wrong_type(line: &str, message: &str) -> Option<String> {
-    let (found, expected) = message
-        .strip_prefix("invalid type: ")?
-        .rsplit_once(", expected ")?;
-    let found = found.split(['"', '`']).next()?.trim_end();
-    let key = line.split_once('=').map_or("", |(key, _)| key.trim());
-    let is_key = !key.is_empty()
-        && key
-            .chars()
-            .all(|c| c.is_alphanumeric() || "_-.".contains(c));
-    let place = if is_key {
-        format!("{key}: ")
-    } else {
-        String::new()
-    };
-    Some(format!("{place}expected {expected}, found {found}"))
-}
-
-/// Rewrites a message such as "unknown field `user`, expected one of `users`, `clients`".
-fn unknown_key(message: &str) -> Option<String> {
-    let mut names = message
-        .strip_prefix("unknown field `")?
-        .split('`')
-        .step_by(2);
-    let unknown = names.next()?;
-    let known: Vec<&str> = names.collect();
-    let distance = |known: &str| strsim::damerau_levenshtein(unknown, known);
-    let near = known.iter().min_by_key(|known| distance(known))?;
-    Some(if distance(near) <= 2 {
-        format!("unknown key \"{unknown}\"; did you mean \"{near}\"?")
-    } else {
-        format!(
-            "unknown key \"{unknown}\"; the keys are {}",
-            known.join(", ")
-        )
-    })
 }
 
 impl SettingsReader {
