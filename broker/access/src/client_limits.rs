@@ -241,6 +241,29 @@ mod tests {
     }
 
     #[test]
+    fn the_room_of_one_owner_says_nothing_about_another_one() {
+        let of_acme = |placeholders: usize| {
+            let text = RuleText {
+                tenant: Some("acme".to_owned()),
+                publish: vec!["a/%c".to_owned(); placeholders],
+                ..RuleText::default()
+            };
+            ClusterRule::new(&text).unwrap()
+        };
+        let stored = ClusterRules::default();
+        stored.change(RuleChanges {
+            rules: vec![("acme:all".into(), Some(of_acme(500)))],
+            ..RuleChanges::default()
+        });
+        let count = |owner: Option<&str>| {
+            let checked = stored.check_client_limits(owner, |_| false, &[&of_acme(1).load()]);
+            checked.err().map(|error| error.count)
+        };
+        let counts = [None, Some("zeta"), Some("acme"), Some("acme"), None].map(count);
+        assert_eq!(counts, [None, None, Some(501), Some(501), None]);
+    }
+
+    #[test]
     fn the_rules_of_different_clients_of_one_user_do_not_add_up() {
         let rules = ["a", "b"].map(|client| {
             let text = RuleText {

@@ -320,6 +320,15 @@ impl ClusterRules {
         self.indexed.read().by_id.len()
     }
 
+    /// Number of the rules whose ids begin with `prefix`. It reads no others.
+    #[must_use]
+    pub fn count_with_prefix(&self, prefix: &str) -> usize {
+        let rules = self.indexed.read();
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let ids = rules.by_id.range::<str, _>(from).map(|(id, _)| id);
+        ids.take_while(|id| id.starts_with(prefix)).count()
+    }
+
     /// The rule with this id.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<Arc<ClusterRule>> {

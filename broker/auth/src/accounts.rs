@@ -41,6 +41,8 @@ pub struct AccountChanges {
 struct AccountTables {
     users: BTreeMap<Arc<str>, ClusterUser>,
     admins: BTreeSet<Arc<str>>,
+    /// The numbers of users by [`Tenant::owner_name`], without zeros.
+    user_counts: BTreeMap<String, usize>,
     tokens: BTreeMap<Arc<str>, Arc<NamedToken>>,
     tenants: TenantTable,
     removal_marks: RemovalMarks,
@@ -67,12 +69,14 @@ impl AccountTables {
             let [before, after] = [&former, &user].map(|user| user.as_ref()?.tenant.as_ref());
             has_withdrawn |= before != after;
             if let Some(former) = former {
+                self.count_user(Tenant::owner_name(&name, &former), -1);
                 has_withdrawn |= user.as_ref().map(ClusterUser::stamp) != Some(former.stamp());
             }
             let Some(user) = user else { continue };
             if user.is_admin() {
                 self.admins.insert(Arc::clone(&name));
             }
+            self.count_user(Tenant::owner_name(&name, &user), 1);
             self.users.insert(name, user);
         }
         for (name, token) in changes.tokens {
@@ -83,6 +87,14 @@ impl AccountTables {
             }
         }
         has_withdrawn
+    }
+
+    fn count_user(&mut self, owner: Option<String>, change: isize) {
+        let Some(owner) = owner else { return };
+        let before = self.user_counts.remove(&owner).unwrap_or(0);
+        let count = before.saturating_add_signed(change);
+        self.user_counts
+            .extend((count > 0).then_some((owner, count)));
     }
 }
 
@@ -271,6 +283,13 @@ impl ClusterAccounts {
         self.tables.read().users.len()
     }
 
+    /// Number of the users of a tenant.
+    #[must_use]
+    pub fn user_count_of(&self, tenant: &Tenant) -> usize {
+        let tables = self.tables.read();
+        tables.user_counts.get(&*tenant.name).copied().unwrap_or(0)
+    }
+
     /// The first `limit` users behind the name `after` that are `wanted`, by name.
     pub fn find_users(
         &self,
@@ -321,5 +340,56 @@ impl ClusterAccounts {
     pub fn token_of(&self, secret: &[u8]) -> Option<Arc<NamedToken>> {
         let token = self.token(NamedToken::name_in(secret)?)?;
         token.has_secret(secret).then_some(token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::select;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    const TENANTS: [&str; 2] = ["acme", "zeta"];
+    const NAMES: [&str; 5] = [
+        "ann",
+        "ann@acme",
+        "bob@ACME ",
+        "a@acme@zeta",
+        "ann@acme.example",
+    ];
+
+    fn user_of(tenant: Option<&str>) -> ClusterUser {
+        ClusterUser {
+            hash: "hash".into(),
+            password_id: None,
+            grant: None,
+            tenant: tenant.map(Arc::from),
+        }
+    }
+
+    fn change() -> impl Strategy<Value = (Arc<str>, Option<ClusterUser>)> {
+        let user = prop::option::of(select(&TENANTS[..])).prop_map(user_of);
+        (
+            select(&NAMES[..]).prop_map(Arc::from),
+            prop::option::of(user),
+        )
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn the_count_of_a_tenant_is_that_of_its_users_after_any_changes(
+            users in prop::collection::vec(change(), 0..20),
+        ) {
+            let accounts = ClusterAccounts::default();
+            accounts.change(AccountChanges { users, ..Default::default() });
+            for tenant in TENANTS.map(Tenant::missing) {
+                let own = accounts.find_users("", 9, |name, user| tenant.has_user(name, user));
+                prop_assert_eq!(accounts.user_count_of(&tenant), own.len());
+            }
+        }
     }
 }

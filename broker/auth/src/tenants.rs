@@ -120,6 +120,13 @@ impl Tenant {
         Tenant::is_valid_name(&name).then_some(name)
     }
 
+    /// The name of the tenant that a user belongs to, if a tenant of that name exists.
+    #[must_use]
+    pub fn owner_name(name: &str, user: &ClusterUser) -> Option<String> {
+        let given = user.tenant.as_deref().map(str::to_owned);
+        given.or_else(|| Tenant::name_in_user(name))
+    }
+
     /// Whether it is neither suspended nor removed.
     #[must_use]
     pub fn is_active(&self) -> bool {

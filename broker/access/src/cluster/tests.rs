@@ -149,6 +149,18 @@ fn a_change_names_the_tenants_of_the_former_and_of_the_new_rules() {
     assert_eq!(change(&access, &[(100, None)]), [].into());
 }
 
+#[test]
+fn rules_are_counted_by_the_beginning_of_their_ids() {
+    let access = in_cluster();
+    let ids = [19, 20, 200, 201, 21];
+    change(
+        &access,
+        &ids.map(|id| (id, Some("publish = ['a']".to_owned()))),
+    );
+    let counts = ["20", "201", "22"].map(|prefix| access.cluster().count_with_prefix(prefix));
+    assert_eq!(counts, [3, 1, 0]);
+}
+
 const AUDIENCES: [&str; 9] = [
     "",
     "users = ['truck-*'],",

@@ -1,6 +1,6 @@
 //! Checks the names, roles and regions of accounts, and reads the parameters of their lists.
 
-use meridian_auth::{ClusterUser, Grant, Role, Tenant, VisibleRegions};
+use meridian_auth::{Grant, Role, Tenant, VisibleRegions};
 use meridian_gateways::http::HttpProblem;
 
 use crate::access::caller::{API_TOKEN, NAMED_TOKEN};
@@ -85,12 +85,6 @@ pub(super) fn check_regions_of(
     };
     let detail = format!("the tenant {} has no region {region}", tenant.name);
     Err(HttpProblem::invalid(field, detail))
-}
-
-/// The name of the tenant that a user belongs to, if a tenant of that name exists.
-pub(super) fn owner_name(name: &str, user: &ClusterUser) -> Option<String> {
-    let given = user.tenant.as_deref().map(str::to_owned);
-    given.or_else(|| Tenant::name_in_user(name))
 }
 
 /// The page of a list that a request asks for.

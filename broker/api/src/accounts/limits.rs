@@ -8,7 +8,6 @@ use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 use super::access::AccountAccess;
-use super::fields::owner_name;
 use super::plan::AccountPlan;
 
 /// Numbers of records. Each node has all of them in memory.
@@ -31,15 +30,13 @@ pub(crate) struct TenantRecordCounts {
 }
 
 impl TenantRecordCounts {
-    /// Reads all records of the cluster.
     pub(crate) fn of(node: &Node, tenant: &Tenant) -> Self {
         let (known, rules) = (node.broker.auth.cluster(), node.broker.access.cluster());
-        let users = known.find_users("", usize::MAX, |name, user| tenant.has_user(name, user));
         let tokens = known.tokens().into_iter();
         TenantRecordCounts {
-            users: users.len(),
+            users: known.user_count_of(tenant),
             tokens: tokens.filter(|token| tenant.owns_id(&token.name)).count(),
-            rules: rules.find("", usize::MAX, |id, _| tenant.owns_id(id)).len(),
+            rules: rules.count_with_prefix(&tenant.own_id("")),
         }
     }
 }
@@ -131,7 +128,7 @@ fn users_max(tenant: &Tenant) -> usize {
 fn growing_tenants(plan: &AccountPlan, node: &Node) -> BTreeMap<Arc<str>, Arc<Tenant>> {
     let known = node.broker.auth.cluster();
     let of_user = |(name, user): &(String, Option<ClusterUser>)| {
-        let tenant = known.tenant(&owner_name(name, user.as_ref()?)?)?;
+        let tenant = known.tenant(&Tenant::owner_name(name, user.as_ref()?)?)?;
         let was_there = (known.user(name)).is_some_and(|former| tenant.has_user(name, &former));
         (!was_there).then_some(tenant)
     };

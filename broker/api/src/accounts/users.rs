@@ -219,7 +219,7 @@ pub(super) async fn hash_of(password: String) -> Result<Arc<str>, HttpProblem> {
 
 fn shown(node: &Node, name: &str, user: &ClusterUser) -> UserAnswer {
     let known = node.broker.auth.cluster();
-    let tenant = fields::owner_name(name, user).and_then(|owner| known.tenant(&owner));
+    let tenant = Tenant::owner_name(name, user).and_then(|owner| known.tenant(&owner));
     let grant = user.grant.as_ref().map(|grant| match &tenant {
         // A user that has moved over may still list regions of others.
         Some(tenant) if grant.regions.names().is_some() => tenant.confine(grant),
