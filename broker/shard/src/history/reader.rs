@@ -314,11 +314,10 @@ struct StoredTrack {
 }
 
 impl StoredTrack {
-    fn open_blocks(&self, kinds: &[u8]) -> impl Iterator<Item = &log::OpenBlock> {
-        kinds.iter().filter_map(|kind| match *kind {
-            keys::LASTING => self.track.reported.as_ref(),
-            _ => self.track.held.as_ref(),
-        })
+    /// The hour and the bytes of each block that is open or waits.
+    fn open_blocks(&self, kinds: &[u8]) -> impl Iterator<Item = (i64, &[u8])> {
+        let wanted = track::unwritten_blocks(&self.track).filter(|(kind, ..)| kinds.contains(kind));
+        wanted.map(|(_, hour, bytes)| (hour, bytes))
     }
 }
 
@@ -402,11 +401,13 @@ impl TrackReader<'_> {
         in_order(days, is_reverse)
     }
 
-    /// The hours that have open blocks.
+    /// The hour of each open or waiting block.
     pub(super) fn open_hours(&self, kinds: &[u8]) -> impl Iterator<Item = i64> {
-        let has_blocks = |state: &&StoredTrack| state.open_blocks(kinds).next().is_some();
-        let states = self.states.iter().filter(has_blocks);
-        states.map(|state| state.track.hour)
+        let blocks = self
+            .states
+            .iter()
+            .flat_map(|state| state.open_blocks(kinds));
+        blocks.map(|(hour, _)| hour)
     }
 
     /// The points of some blocks of an hour and of its open blocks, oldest first.
@@ -417,13 +418,13 @@ impl TrackReader<'_> {
         blocks: impl Iterator<Item = &'b StoredBlock>,
     ) -> Vec<TrackPoint> {
         let mut parts = Vec::new();
-        for state in self.states.iter().filter(|state| state.track.hour == hour) {
-            let open = state.open_blocks(kinds);
-            parts.extend(open.map(|open| (open_block::points(&open.points), state.rank)));
-        }
         for (at, bytes) in blocks {
             let (points, moves) = block::decode(bytes);
             parts.push((points, (moves, *at)));
+        }
+        for state in &self.states {
+            let open = state.open_blocks(kinds).filter(|(of, _)| *of == hour);
+            parts.extend(open.map(|(_, bytes)| (open_block::points(bytes), state.rank)));
         }
         joined(parts)
     }

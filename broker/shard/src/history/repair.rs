@@ -265,6 +265,7 @@ fn block_rows(
         if hour == track.hour {
             (track.reported, track.held) = (None, None);
         }
+        track.waiting.retain(|waiting| waiting.hour != hour);
         for (kind, is_lasting) in [(keys::LASTING, true), (keys::HELD, false)] {
             let prefix = keys::of_hour(kind, device, hour);
             own.scan(&prefix, |key, value| rows.push(deletion(key, value)));

@@ -2,6 +2,10 @@
 //!
 //! `apply ─► **track** ─► blocks`. The newest points are in the state of the device, which is
 //! written with each logged fix anyway. A full block becomes a row.
+//!
+//! A row takes several times the work of a fix. If all devices wrote one within the same interval,
+//! that work would delay the positions of a fleet. So their blocks end at different points, and a
+//! block that ends at the same time for all of them waits.
 
 use meridian_geo_engine::Coordinate;
 use prost::Message as _;
@@ -20,12 +24,28 @@ use crate::store::Writes;
 pub(super) const STEP_MS_MAX: i64 = DAY_MS;
 
 /// A device that sends less often fills few blocks in an hour, so one more would cost much space.
-const STAGGERED_INTERVAL_MS_MAX: i64 = 30_000;
+/// No usual interval is near this one, because its jitter would decide for each block.
+const STAGGERED_INTERVAL_MS_MAX: i64 = 35_000;
+/// The waiting blocks of a fleet become rows over so many points. More would make states larger.
+const WAITING_SPREAD_POINTS: u32 = 16;
 
 /// The track in the notes of a device. A device that has none yet gets an empty one.
 pub(crate) fn from_notes(notes: &[u8]) -> log::DeviceTrack {
     // Only this module writes notes, and the store's checksums protect them.
     log::DeviceTrack::decode(notes).unwrap_or_default()
+}
+
+/// The blocks of a track that are no rows yet, oldest first: the kind of the row, the hour, and the
+/// bytes for [`open_block::points`].
+pub(super) fn unwritten_blocks(track: &log::DeviceTrack) -> impl Iterator<Item = (u8, i64, &[u8])> {
+    let waiting = track.waiting.iter();
+    let waiting = waiting.map(|block| (kind_of(block.is_held), block.hour, &*block.points));
+    let open = [(keys::LASTING, &track.reported), (keys::HELD, &track.held)].into_iter();
+    waiting.chain(open.filter_map(|(kind, open)| Some((kind, track.hour, &*open.as_ref()?.points))))
+}
+
+fn kind_of(is_held: bool) -> u8 {
+    if is_held { keys::HELD } else { keys::LASTING }
 }
 
 /// Extends a span so that it contains a time.
@@ -137,28 +157,26 @@ impl TrackWriter<'_> {
         let hour = keys::hour_of(point.fix.ts_ms);
         let begins_hour = hour != self.track.hour;
         if begins_hour {
-            self.flush();
+            self.end_hour();
             self.track.hour = hour;
         }
-        let kind = if point.is_lasting() {
-            keys::LASTING
-        } else {
-            keys::HELD
-        };
+        let kind = kind_of(!point.is_lasting());
         let mut open = self.open_block(kind).take().unwrap_or_default();
-        // All devices begin a block at the full hour. With equal sizes, a fleet would also complete
-        // each later block within one interval, and that work would delay its positions.
-        if begins_hour && self.staggers_blocks && interval_ms <= STAGGERED_INTERVAL_MS_MAX {
+        let is_staggered = self.staggers_blocks && interval_ms <= STAGGERED_INTERVAL_MS_MAX;
+        if begins_hour && is_staggered {
             open.unused_points = hash_of(self.device) % POINTS_MAX as u32;
         }
         open.point_count += 1;
-        if (open.point_count + open.unused_points) as usize >= POINTS_MAX {
-            let mut points = open_block::points(&open.points);
-            points.push(point);
-            return self.write_block(kind, hour, &points);
-        }
         open.points = open_block::with_point(&open.points, &point).into();
-        *self.open_block(kind) = Some(open);
+        if ((open.point_count + open.unused_points) as usize) < POINTS_MAX {
+            *self.open_block(kind) = Some(open);
+        } else if is_staggered {
+            self.write_block(kind, hour, &open_block::points(&open.points));
+        } else {
+            self.end_block(kind, open);
+        }
+        self.write_waiting(|waiting| waiting.delay_points == 0);
+        (self.track.waiting.iter_mut()).for_each(|waiting| waiting.delay_points -= 1);
     }
 
     /// Adds a late point. `last_ms` is the time of the last accepted one.
@@ -193,12 +211,45 @@ impl TrackWriter<'_> {
             .put(&key, &checkpoint.encode_to_vec(), self.writes);
     }
 
-    /// Makes rows of the open blocks.
+    /// Makes rows of the open and the waiting blocks.
     pub(crate) fn flush(&mut self) {
+        self.flush_before(i64::MAX);
+    }
+
+    /// The same for the blocks of the hours before `hour`.
+    pub(crate) fn flush_before(&mut self, hour: i64) {
+        if self.track.hour < hour {
+            self.end_hour();
+        }
+        self.write_waiting(|waiting| waiting.hour < hour);
+    }
+
+    fn end_hour(&mut self) {
         for kind in [keys::LASTING, keys::HELD] {
             if let Some(open) = self.open_block(kind).take() {
-                self.write_block(kind, self.track.hour, &open_block::points(&open.points));
+                self.end_block(kind, open);
             }
+        }
+    }
+
+    fn end_block(&mut self, kind: u8, open: log::OpenBlock) {
+        if !self.staggers_blocks {
+            return self.write_block(kind, self.track.hour, &open_block::points(&open.points));
+        }
+        self.track.waiting.push(log::WaitingBlock {
+            hour: self.track.hour,
+            is_held: kind == keys::HELD,
+            points: open.points,
+            // Not the bits of `unused_points`, whose effect the delay would cancel.
+            delay_points: hash_of(self.device) / POINTS_MAX as u32 % WAITING_SPREAD_POINTS,
+        });
+    }
+
+    fn write_waiting(&mut self, is_due: impl Fn(&log::WaitingBlock) -> bool) {
+        while let Some(at) = self.track.waiting.iter().position(&is_due) {
+            let block = self.track.waiting.remove(at);
+            let points = open_block::points(&block.points);
+            self.write_block(kind_of(block.is_held), block.hour, &points);
         }
     }
 

@@ -152,9 +152,7 @@ impl ShardState {
         }
         self.with_track(device, writes, |writer| {
             let open_hour = closed.open_from_ms.map_or(i64::MAX, hour_of);
-            if open_hour > writer.track.hour {
-                writer.flush();
-            }
+            writer.flush_before(open_hour);
             let track = &mut writer.track;
             if open_hour >= hour_of(last_ms) {
                 track.open_extent = track.hour_extent.or(track.open_extent);
