@@ -22,7 +22,7 @@ def key_of(device: str, ts_ms: int) -> int:
     return int(device.removeprefix("dev-")) << TIME_BITS | ts_ms
 
 
-def in_history(cluster: Cluster, devices: range, since_ms: int) -> set[int]:
+def in_history(cluster: Cluster, devices: set[int], since_ms: int) -> set[int]:
     nodes = cluster.running()
 
     def of_device(number: int) -> list[int]:

@@ -64,6 +64,9 @@ pub(crate) struct FleetOptions {
     /// Milliseconds between two positions of a device.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     interval_ms: u64,
+    /// Percent of the devices that stand, and send their place all the same. `--record` lacks them.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..100))]
+    standing: u32,
     /// Seconds over which the devices first connect.
     #[arg(long, default_value_t = 10)]
     ramp_seconds: u64,
@@ -91,6 +94,10 @@ impl Fleet {
     fn clock_ms(&self) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         now.unwrap_or_default().as_millis() as u64 - self.options.clock_lag_ms
+    }
+
+    fn stands(&self, device: u32) -> bool {
+        device % 100 < self.options.standing
     }
 
     /// Opens the persistent session of a client. `number` selects its own address on loopback,

@@ -11,6 +11,8 @@ const DEGREE_M: f64 = 111_195.0;
 const STEP_M: f64 = 120.0;
 /// Shortens the steps at short intervals, because the broker takes a faster vehicle for an outlier.
 const SPEED_MPS_MAX: f64 = 90.0;
+/// The error of a receiver that stands. The movement filter holds such positions back.
+const DRIFT_M: f64 = 3.0;
 
 /// A vehicle that drives on, and turns a little at each position.
 pub(super) struct Route {
@@ -39,5 +41,11 @@ impl Route {
         format!(
             r#"{{"ts":{ts_ms},"lat":{lat:.6},"lon":{lon:.6},"speed_mps":12.0,"course_deg":{course}}}"#
         )
+    }
+
+    /// The payload of the next position of a vehicle that stays where it is.
+    pub(super) fn stand(&self, ts_ms: u64, random: &mut Rng) -> String {
+        let [lat, lon] = [self.lat, self.lon].map(|at| at + random.f64() * DRIFT_M / DEGREE_M);
+        format!(r#"{{"ts":{ts_ms},"lat":{lat:.6},"lon":{lon:.6},"speed_mps":0.0}}"#)
     }
 }

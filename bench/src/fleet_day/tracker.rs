@@ -144,7 +144,10 @@ impl Tracker {
                 id: self.last_id,
                 ts_ms,
                 due: self.due,
-                payload: route.advance(ts_ms, elapsed_s, &mut self.random),
+                payload: match self.fleet.stands(*device) {
+                    true => route.stand(ts_ms, &mut self.random),
+                    false => route.advance(ts_ms, elapsed_s, &mut self.random),
+                },
                 was_sent: false,
             });
             self.routes.rotate_left(1);
@@ -173,7 +176,9 @@ impl Tracker {
         // The delay counts from when the position was due, so that a stalled broker cannot hide it.
         let tally = &self.fleet.tally;
         tally.delay("puback", position.due.max(connected).elapsed());
-        tally.position(position.device, position.ts_ms);
+        if !self.fleet.stands(position.device) {
+            tally.position(position.device, position.ts_ms);
+        }
         Ok(true)
     }
 }
