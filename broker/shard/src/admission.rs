@@ -6,10 +6,11 @@
 //! fix of a device is on its way through the log, the device's next fixes go into the log too.
 
 mod messages;
+mod pending;
 mod under_way;
 mod watched;
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::doubts::{self, FixSequence, Front};
 use ahash::HashMap;
@@ -17,6 +18,8 @@ use meridian_geo_engine::{
     Coordinate, Fix, RejectReason, SentId, Status, Suppressed, Verdict, device_name,
 };
 use messages::Heard;
+use pending::PendingFixes;
+pub use pending::SEEN_BUCKETS;
 use prost::Message as _;
 use under_way::{PendingProposals, ids_of};
 
@@ -154,8 +157,7 @@ const HELD_MAX: usize = 1024;
 /// The leader's state beyond the log. Devices are named by their keys.
 #[derive(Debug, Default)]
 pub struct Admission {
-    /// By device: the fixes that were acknowledged without an entry since its last entry.
-    pending: BTreeMap<String, Suppressed>,
+    pending: PendingFixes,
     /// The same fixes one by one, if the shard has a history.
     held: HashMap<String, Vec<log::Fix>>,
     under_way: HashMap<String, PendingProposals>,
@@ -230,7 +232,7 @@ impl Admission {
             && parts.is_empty()
             && let Some(sign) = self.sign_of_life(state, device)
         {
-            self.pending.insert(device.to_owned(), sign);
+            self.pending.insert(device, sign);
         }
         let ids = ids_of(&parts, &heard);
         admitted.commands = self.commands(state, &arrival, parts, (front, &logged));
@@ -334,7 +336,7 @@ impl Admission {
                     }
                     state.update_last_seen(device, region, &suppressed.last);
                     seen.push(suppressed.last.clone());
-                    self.pending.insert(device.to_owned(), suppressed);
+                    self.pending.insert(device, suppressed);
                     FixVerdict::Suppressed
                 }
                 Verdict::Duplicate => FixVerdict::Duplicate,
@@ -348,7 +350,7 @@ impl Admission {
     /// The note that a device is active, though it has sent nothing new. Has the last accepted fix,
     /// because a refused one must not take its place. `None` if another note or fix is on its way.
     fn sign_of_life(&self, state: &ShardState, device: &str) -> Option<Suppressed> {
-        if self.pending.contains_key(device) || self.under_way.contains_key(device) {
+        if self.pending.get(device).is_some() || self.under_way.contains_key(device) {
             return None;
         }
         state.last_fix(device).map(|last| Suppressed {
@@ -371,7 +373,7 @@ impl Admission {
     /// Deletes the suppressed fixes after a change of leader. The old and the new leader do not
     /// know each other's.
     pub fn forget_pending(&mut self) {
-        self.pending.clear();
+        self.pending = PendingFixes::default();
         self.held.clear();
         self.watched.clear();
     }
@@ -384,16 +386,23 @@ impl Admission {
         Some(self.with_held(device, &pending))
     }
 
+    /// Number of the devices that have suppressed fixes.
+    #[must_use]
+    pub fn pending_devices(&self) -> usize {
+        self.pending.device_count()
+    }
+
     /// Takes the suppressed fixes of up to `max` devices, or fewer if they are large, for an entry
-    /// that stores when the devices were last seen. The caller must call [`Admission::settled`] for
-    /// each device when the proposal has ended.
-    pub fn take_seen(&mut self, max: usize) -> Option<log::LastSeen> {
+    /// that stores when the devices were last seen. The numbers of the `buckets` count modulo
+    /// [`SEEN_BUCKETS`]. The caller must call [`Admission::settled`] for each device when the
+    /// proposal has ended.
+    pub fn take_seen(&mut self, buckets: Range<usize>, max: usize) -> Option<log::LastSeen> {
         let mut devices: Vec<log::SeenDevice> = Vec::new();
         let (mut bytes, mut held) = (0, 0);
         while devices.len() < max
             && bytes < SEEN_BYTES_MAX
             && held < HELD_MAX
-            && let Some((device, pending)) = self.pending.pop_first()
+            && let Some((device, pending)) = self.pending.pop(buckets.clone())
         {
             self.set_out(&device, Some(Front::of(&pending.last)), None);
             held += self.held.get(&device).map_or(0, Vec::len);
@@ -433,22 +442,35 @@ mod tests {
         Fix::new(ts_ms, Coordinate::from_e7(0, 0).expect("a coordinate"))
     }
 
-    #[test]
-    fn last_seen_notes_of_devices_with_long_names_are_split_over_several_entries() {
+    fn with_pending(devices: impl Iterator<Item = String>) -> Admission {
         let seen = Suppressed {
             count: 1,
             last: fix(1),
             distance_m: 0.0,
             ids: Vec::new(),
         };
+        let mut admission = Admission::default();
+        devices.for_each(|device| admission.pending.insert(&device, seen.clone()));
+        admission
+    }
+
+    #[test]
+    fn a_note_takes_the_devices_of_its_buckets_and_leaves_the_others() {
+        let mut admission = with_pending((0..900).map(|number| format!("van-{number}")));
+        let third = SEEN_BUCKETS / 3;
+        for first in [100, 100 + third, 100 + 2 * third] {
+            let note = admission.take_seen(first..first + third, 1000).unwrap();
+            assert!((250..350).contains(&note.devices.len()));
+            assert_eq!(admission.take_seen(first..first + third, 1000), None);
+        }
+        assert_eq!(admission.pending_devices(), 0);
+    }
+
+    #[test]
+    fn last_seen_notes_of_devices_with_long_names_are_split_over_several_entries() {
         let device = |number: usize| format!("{number:02}{}", "x".repeat(SEEN_BYTES_MAX / 10));
-        let mut admission = Admission {
-            pending: (0..25)
-                .map(|number| (device(number), seen.clone()))
-                .collect(),
-            ..Default::default()
-        };
-        let notes = std::iter::from_fn(|| admission.take_seen(1000));
+        let mut admission = with_pending((0..25).map(device));
+        let notes = std::iter::from_fn(|| admission.take_seen(0..SEEN_BUCKETS, 1000));
         let counts: Vec<usize> = notes.map(|note| note.devices.len()).collect();
         assert_eq!(counts, [10, 10, 5]);
     }

@@ -53,7 +53,7 @@ mod store;
 mod topic_pattern;
 pub mod vehicles;
 
-pub use admission::{Admission, AdmittedFixes, FixVerdict, Judged, NewFixes};
+pub use admission::{Admission, AdmittedFixes, FixVerdict, Judged, NewFixes, SEEN_BUCKETS};
 pub use convert::{
     fix_from_log, fix_to_log, position_from_fix, properties_from_message, status_from_log,
     status_to_log,

@@ -17,7 +17,7 @@ use meridian_shard::log::command::Body;
 use meridian_shard::log::{self, event};
 use meridian_shard::{
     Admission, Effect, FenceCatalog, FencesByTime, MemoryStore, MetaState, NewFixes, Reply,
-    ShardState,
+    SEEN_BUCKETS, ShardState,
 };
 
 use crate::support::entry;
@@ -258,7 +258,7 @@ impl Fleet {
     fn settle(&mut self) {
         self.now_ms += 100_000;
         for at in 0..2 {
-            while let Some(seen) = self.shards[at].admission.take_seen(1000) {
+            while let Some(seen) = self.shards[at].admission.take_seen(0..SEEN_BUCKETS, 1000) {
                 let devices = seen.devices.iter();
                 devices.for_each(|seen| self.shards[at].admission.settled(&seen.device));
                 self.apply(at, Body::LastSeen(seen));

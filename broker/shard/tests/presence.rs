@@ -4,7 +4,8 @@ use meridian_proto::{NodeId, v1};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 use meridian_shard::{
-    Admission, Effect, FenceCatalog, MemoryStore, NewFixes, NodeRun, ShardState, fix_from_log,
+    Admission, Effect, FenceCatalog, MemoryStore, NewFixes, NodeRun, SEEN_BUCKETS, ShardState,
+    fix_from_log,
 };
 
 use crate::support::{START_MS, alerts_of, entry};
@@ -109,7 +110,7 @@ impl Shard {
 
     /// Logs which devices were active, as the leader does now and then.
     fn note_seen(&mut self, after_s: i64) {
-        while let Some(seen) = self.admission.take_seen(10) {
+        while let Some(seen) = self.admission.take_seen(0..SEEN_BUCKETS, 10) {
             self.apply(after_s, Body::LastSeen(seen));
             self.admission.settled("bus-1");
         }

@@ -53,6 +53,7 @@ mod retained_shares;
 mod retention;
 mod room_waits;
 mod rounds;
+mod seen_turns;
 mod selection;
 mod serving_lease;
 mod session_reads;

@@ -6,20 +6,22 @@
 //! An idle shard gets no entries. A `Tick` is proposed only if something in the state waits for a
 //! time, or if the event log has outgrown its limit.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
-use meridian_shard::log;
+use meridian_shard::{SEEN_BUCKETS, log};
 use tokio::sync::{oneshot, watch};
 
 use super::retention::{EventLimits, Retention};
+use super::seen_turns::SeenTurns;
 use super::{Proposal, Shard, Shards, Waiter};
 use crate::router::ShardIndex;
 
 /// Interval between two ticks in a shard where something waits for a time.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum interval between two notes of suppressed fixes, so that `last seen` survives a restart.
+/// Maximum interval between two notes of a device's suppressed fixes, which a restart would lose.
 const SEEN_INTERVAL: Duration = Duration::from_secs(30);
 /// Number of notes within the silence after which a device counts as offline. With fewer notes, a
 /// device that still sends fixes could count as offline.
@@ -38,7 +40,7 @@ pub(crate) async fn run(
 ) {
     let shard = shards.get(index);
     let mut leads = shard.leading.watch();
-    let mut seen_at = runtime::now();
+    let mut turns = SeenTurns::new(runtime::now());
     let mut retention = Retention::new(limits);
     loop {
         // Only the leader proposes ticks.
@@ -56,10 +58,9 @@ pub(crate) async fn run(
         if let Some(tick) = now_ms.and_then(|now_ms| tick(shard, &mut retention, now_ms)) {
             shard.submit(log::command::Body::Tick(tick)).await;
         }
-        if runtime::since(seen_at) >= seen_interval(shard) {
-            seen_at = runtime::now();
-            note_seen(shard).await;
-        }
+        let devices = shard.admission.lock().pending_devices();
+        let buckets = turns.take(runtime::now(), seen_interval(shard), devices);
+        note_seen(shard, buckets).await;
     }
 }
 
@@ -99,7 +100,7 @@ pub async fn store_suppressed_fixes(shards: &Arc<Shards>, name: &str) {
         // A second caller finds nothing to note, but must wait for the notes of the first one.
         let _turn = shard.last_notes.lock().await;
         // The log applies commands in order, so the answer to a tick is that to the notes.
-        if note_seen(shard).await
+        if note_seen(shard, 0..SEEN_BUCKETS).await
             && let Err(refusal) = shard
                 .propose(log::command::Body::Tick(log::Tick::default()))
                 .await
@@ -112,10 +113,10 @@ pub async fn store_suppressed_fixes(shards: &Arc<Shards>, name: &str) {
 }
 
 /// Returns whether there was anything to note.
-async fn note_seen(shard: &Shard) -> bool {
+async fn note_seen(shard: &Shard, buckets: Range<usize>) -> bool {
     let mut has_noted = false;
     loop {
-        let Some(seen) = shard.admission.lock().take_seen(SEEN_MAX) else {
+        let Some(seen) = shard.admission.lock().take_seen(buckets.clone(), SEEN_MAX) else {
             return has_noted;
         };
         has_noted = true;

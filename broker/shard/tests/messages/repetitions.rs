@@ -1,5 +1,7 @@
 //! Only what the shard really has counts as a repetition.
 
+use meridian_shard::SEEN_BUCKETS;
+
 use super::*;
 
 /// Two positions 590 m apart, whose ids have the same lower 32 bits.
@@ -63,7 +65,10 @@ fn filtered_positions_with_one_short_id_are_no_duplicates() {
             let verdicts = shard.send(30, vec![fix.clone()], Vec::new()).1;
             assert_eq!(verdicts, [FixVerdict::Suppressed], "{is_first_logged}");
             if is_first_logged {
-                let seen = shard.admission.take_seen(1).expect("a filtered position");
+                let seen = shard
+                    .admission
+                    .take_seen(0..SEEN_BUCKETS, 1)
+                    .expect("a filtered position");
                 shard.apply(30, Body::LastSeen(seen));
                 shard.admission.settled("t");
             }

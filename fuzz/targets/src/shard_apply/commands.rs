@@ -6,7 +6,7 @@ use meridian_geo_engine::{Coordinate, Fix, Residence, SentId, Status};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
-use meridian_shard::{Admission, DeviceKeys, NewFixes, ShardState};
+use meridian_shard::{Admission, DeviceKeys, NewFixes, SEEN_BUCKETS, ShardState};
 
 use super::START_MS;
 use crate::topic_text;
@@ -501,7 +501,7 @@ fn status(input: &mut Unstructured<'_>, now_ms: i64) -> Result<Status> {
 
 impl Leader<'_> {
     fn last_seen(&mut self) -> Option<Body> {
-        let seen = self.admission.take_seen(2)?;
+        let seen = self.admission.take_seen(0..SEEN_BUCKETS, 2)?;
         let devices = seen.devices.iter().map(|device| device.device.clone());
         self.in_flight.extend(devices);
         Some(Body::LastSeen(seen))
