@@ -23,7 +23,7 @@ impl ShardSizes {
                 events_next: state.next_offset().0,
                 devices: state.positions().len(),
                 retained: state.retained_count(),
-                sessions: state.sessions().count(),
+                sessions: state.session_count(),
                 fences_revision: state.fences().revision,
             };
         }
