@@ -18,7 +18,7 @@ pub(super) struct SeenTurns {
     noted_at: [Instant; SEEN_BUCKETS],
     /// The bucket that has waited longest. The others follow it in the order of their numbers.
     next: usize,
-    /// The part of a bucket that the last turn has left. Dropped parts would add up to a large turn.
+    /// The part of a bucket that the last turn has left. Dropped ones would add up to a large turn.
     owed: f64,
 }
 
