@@ -192,10 +192,9 @@ impl GeoEngine {
 
     /// Changes the fences. The visits of a device are updated at its next fix.
     pub fn set_fences(&mut self, fences: Arc<FenceIndex>) {
-        let has_new_hours = self.infers_unseen && fences.has_other_schedules_than(&self.fences);
-        self.fences = fences;
+        let before = std::mem::replace(&mut self.fences, fences);
         self.generation += 1;
-        self.note_steps(|device| has_new_hours || !device.visits.is_empty());
+        self.note_steps_after_change_of(&before);
     }
 
     /// Whether the next fixes end each visit with an alert. Otherwise a visit ends without one if

@@ -312,17 +312,18 @@ impl FenceIndex {
         self.has_schedules
     }
 
-    /// Whether a fence with weekly hours is new or changed since `before`.
-    pub(crate) fn has_other_schedules_than(&self, before: &FenceIndex) -> bool {
+    /// The fences with weekly hours that are new or changed since `before`.
+    pub(crate) fn new_schedules<'a>(
+        &'a self,
+        before: &'a FenceIndex,
+    ) -> impl Iterator<Item = &'a Arc<Fence>> {
         let is_known = |fence: &Arc<Fence>| {
             before
                 .get(&fence.id)
                 .is_some_and(|known| Arc::ptr_eq(known, fence))
         };
-        self.has_schedules
-            && self
-                .iter()
-                .any(|fence| fence.schedule.is_some() && !is_known(fence))
+        let fences = self.iter().take_while(|_| self.has_schedules);
+        fences.filter(move |fence| fence.schedule.is_some() && !is_known(fence))
     }
 
     /// The longest way on which a device can pass a fence between two fixes, in metres.

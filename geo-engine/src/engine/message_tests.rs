@@ -298,6 +298,28 @@ fn a_shorter_dwell_time_counts_at_once_for_a_silent_device() {
 }
 
 #[test]
+fn new_hours_count_at_once_for_a_silent_device_however_many_fences_get_them() {
+    for others in [0, 100] {
+        let mut changed = engine(r#""schedule":{"hours":["12:00-13:00"]}"#);
+        send_all(&mut changed, [fix(0, 0.0), fix(100, 0.0)]);
+        wait_until(&mut changed, 1000);
+        let fence = |number: i32| {
+            // The fence of the device is the last one.
+            let lon = 25 + others - number;
+            let text = format!(
+                r#"{{"type":"Feature","id":"{number:03}","geometry":{{"type":"Point",
+                "coordinates":[{lon},60]}},
+                "properties":{{"radius_m":100,"schedule":{{"hours":["23:00-23:50"]}}}}}}"#
+            );
+            Arc::new(Fence::from_geojson(&text, 4).expect("a fence"))
+        };
+        changed.set_fences(Arc::new(FenceIndex::new((0..=others).map(fence).collect())));
+        changed.check();
+        assert_eq!(wait_until(&mut changed, HOUR_S), ["2800 geofenceEnter"]);
+    }
+}
+
+#[test]
 fn a_fix_soon_after_the_dwell_time_decides_itself() {
     let mut engine = engine(r#""dwell_s":60"#);
     let fixes = [fix(0, 0.0), fix(30, 0.0), fix(65, 0.0)];

@@ -7,10 +7,15 @@
 
 use std::collections::BTreeSet;
 
+use rstar::Envelope as _;
+
 use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
+use crate::bounds;
+use crate::coordinate::Coordinate;
 use crate::device::TrackedDevice;
 use crate::fence::Fence;
+use crate::fence_index::FenceIndex;
 use crate::fix::Fix;
 use crate::receiver::is_standing;
 use crate::visit::{self, DeviceSilence, FixArrival, VisitDevice};
@@ -40,6 +45,8 @@ const NEXT_STORED_MS: i64 = 60_000;
 const STORED_AFTER_MS: i64 = 600_000;
 /// Limit of steps that are judged before one fix.
 const STEPS_MAX: usize = 100;
+/// With so many boxes around fences with new hours, the index finds those of a device sooner.
+const NEW_HOURS_BOXES_MAX: usize = 64;
 
 /// Devices by the time of their next step, by the clock of the log. A listed time may be earlier
 /// than the real one.
@@ -311,6 +318,27 @@ impl GeoEngine {
             .filter(|(_, tracked)| has_changed(&tracked.device));
         let names: Vec<Box<str>> = changed.map(|(name, _)| name.as_str().into()).collect();
         names.iter().for_each(|name| self.note_step(name));
+    }
+
+    /// Lists the devices whose next step may be earlier than with the fences `before`.
+    pub(super) fn note_steps_after_change_of(&mut self, before: &FenceIndex) {
+        // A fence that has gone may have hidden another one beyond the limit for one place.
+        let gone = before.new_schedules(&self.fences);
+        let with_new_hours = self.fences.new_schedules(before).chain(gone);
+        let boxes = with_new_hours.flat_map(|fence| fence.bounds());
+        let boxes_max = if self.infers_unseen {
+            NEW_HOURS_BOXES_MAX
+        } else {
+            0
+        };
+        let boxes = Vec::from_iter(boxes.take(boxes_max));
+        let is_near = |at: Coordinate| {
+            let names = [Some(at), at.across_antimeridian()].into_iter().flatten();
+            let mut points = names.map(bounds::of_point);
+            points.any(|point| boxes.iter().any(|one| one.contains_envelope(&point)))
+        };
+        let are_many = boxes.len() == NEW_HOURS_BOXES_MAX;
+        self.note_steps(|device| are_many || !device.visits.is_empty() || is_near(device.last.at));
     }
 
     /// Panics if the next step of a device would be found late.
