@@ -3,9 +3,9 @@
 //! `apply ─► **track** ─► blocks`. The newest points are in the state of the device, which is
 //! written with each logged fix anyway. A full block becomes a row.
 //!
-//! A row takes several times the work of a fix. If all devices wrote one within the same interval,
-//! that work would delay the positions of a fleet. So their blocks end at different points, and a
-//! block that ends at the same time for all of them waits.
+//! A row takes at least the work of a fix. If all devices wrote one within the same interval, that
+//! work would delay the positions of a fleet. So their blocks end at different points, and a block
+//! that ends at the same time for all of them waits.
 
 use meridian_geo_engine::Coordinate;
 use prost::Message as _;
