@@ -21,6 +21,7 @@ mod group;
 mod log_files;
 mod long_work;
 mod offline;
+mod priority;
 mod propose_error;
 mod random;
 mod replica;

@@ -17,8 +17,10 @@ use super::copies::{is_session_shard, light_nodes};
 use super::groups::LocalGroups;
 use super::requests::{FingerprintsCall, final_refusal, refusal};
 
-/// How long a replica may take to reach the entry, and to read all its data.
+/// How long a replica may take to reach the entry, and on request also to read all its data.
 const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long it may read in a regular comparison. It reads with the time that the clients leave.
+const REGULAR_READ_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long one question to another node may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may be without a connection. One that has just started is dialled again within
@@ -78,6 +80,14 @@ pub async fn compare_replicas(
     groups: &LocalGroups,
     group: &str,
 ) -> Result<ReplicaComparison, String> {
+    compare_within(groups, group, FINGERPRINT_TIMEOUT).await
+}
+
+async fn compare_within(
+    groups: &LocalGroups,
+    group: &str,
+    read_timeout: Duration,
+) -> Result<ReplicaComparison, String> {
     let status = groups.status(group).ok_or("unknown group")?;
     let index = match status.leader {
         Some(leader) if leader == groups.id => take_fingerprints(groups, group).await?,
@@ -96,7 +106,7 @@ pub async fn compare_replicas(
         .keys()
         .chain(status.learners.keys().filter(stays));
     let taken = members.map(|node| async move {
-        let taken = fingerprint_of(groups, *node, group, index).await;
+        let taken = fingerprint_of(groups, *node, (group, index), read_timeout).await;
         (*node, taken)
     });
     let replicas = futures::future::join_all(taken).await.into_iter().collect();
@@ -165,12 +175,14 @@ pub(super) fn stop_if_diverged(groups: &LocalGroups, diverged: &v1::Diverged) {
 async fn fingerprint_of(
     groups: &LocalGroups,
     node: NodeId,
-    group: &str,
-    index: u64,
+    (group, index): (&str, u64),
+    read_timeout: Duration,
 ) -> Result<Fingerprint, String> {
     let started = Instant::now();
+    // When the replica has last said that it reads.
+    let mut heard = started;
     let mut last = "the replica has not reached that entry".to_owned();
-    while started.elapsed() < FINGERPRINT_TIMEOUT {
+    while started.elapsed() < read_timeout && heard.elapsed() < FINGERPRINT_TIMEOUT {
         let at = v1::FingerprintAt {
             group: group.to_owned(),
             index,
@@ -190,10 +202,13 @@ async fn fingerprint_of(
             }
             Err(CallError::Refused(refusal)) if refusal.r#final => return Err(refusal.reason),
             Err(CallError::Refused(refusal)) => last = refusal.reason,
-            Ok(_) => {}
+            Ok(_) => {
+                heard = Instant::now();
+                last = "the replica has not read all its data in time".to_owned();
+            }
             Err(error) => {
                 last = format!("the node does not answer: {error}");
-                if started.elapsed() > RECONNECT_TIMEOUT && !is_connected_to(groups, node) {
+                if heard.elapsed() > RECONNECT_TIMEOUT && !is_connected_to(groups, node) {
                     return Err(last);
                 }
             }
@@ -244,7 +259,7 @@ pub async fn run(groups: Arc<LocalGroups>, every: Duration, mut stop: watch::Rec
             if !leads {
                 continue;
             }
-            match compare_replicas(&groups, &group).await {
+            match compare_within(&groups, &group, REGULAR_READ_TIMEOUT).await {
                 Ok(comparison) if comparison.all_equal() => {
                     tracing::info!(group, index = comparison.index, "All replicas are equal");
                 }

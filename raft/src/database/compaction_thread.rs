@@ -7,7 +7,7 @@
 use std::sync::Once;
 use std::{io, thread};
 
-use rustix::process::{getpriority_process, setpriority_process};
+use crate::priority;
 
 /// Added to the nice value. The thread then gets a quarter of a core that another thread wants.
 /// With a tenth, it falls behind on full processors, and each read must open more and more tables.
@@ -24,11 +24,10 @@ pub(super) fn start() {
     });
 }
 
-/// On Linux, each thread has its own nice value, and a new thread inherits that of its creator.
-/// Only root could raise the creator's priority again, so the creator is a short-lived thread.
+/// A new thread inherits the nice value of its creator, so the creator is a short-lived thread.
 fn start_from_lowered_thread() -> io::Result<()> {
     let creator = thread::Builder::new().spawn(|| {
-        setpriority_process(None, getpriority_process(None)? + NICE_INCREMENT)?;
+        priority::lower_for_this_thread(NICE_INCREMENT)?;
         let mut shared = rocksdb::Env::new().map_err(io::Error::other)?;
         shared.set_low_priority_background_threads(1);
         Ok(())
@@ -38,9 +37,8 @@ fn start_from_lowered_thread() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use rustix::process::Pid;
+    use rustix::process::{Pid, getpriority_process};
 
-    use super::*;
     use crate::{Storage, StorageOptions};
 
     /// The nice values of the threads with this name.

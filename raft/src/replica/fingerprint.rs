@@ -16,6 +16,7 @@ use crate::database::Family;
 use crate::database::keys::{COMPARISONS, USER, prefix};
 use crate::database::sections::{StateAt, user_key};
 use crate::long_work::in_place;
+use crate::priority;
 use crate::replica::snapshot::read_rows;
 use crate::storage::{StateWrites, Storage};
 
@@ -25,6 +26,9 @@ const KEPT: usize = 8;
 const AT_A_TIME: usize = 2;
 /// Each section is read once in so many comparisons: once a week, at four comparisons a day.
 const TURNS: u64 = 28;
+/// Added to the nice value of the thread, which may read for minutes, on all replicas at once. It
+/// then gets a tenth of a core that another thread wants.
+const NICE_INCREMENT: i32 = 10;
 
 /// Fingerprint of a replica's state at one log index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,6 +157,10 @@ fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> io::Result<Fing
     let (store, prefix) = (&*storage.inner, &prefix(group)[..]);
     let moment = &store.moment_of(&store.collected.of(group))?;
     fixed();
+    // Not earlier, because the group has waited until now.
+    if let Err(error) = priority::lower_for_this_thread(NICE_INCREMENT) {
+        tracing::warn!(group, %error, "Could not lower the priority of a comparison; it may delay PUBACKs");
+    }
     let mut hash = Sha256::new();
     let (mut keys, mut events) = (0, 0);
     let skipped = skipped_sections(&StateAt {
@@ -179,4 +187,25 @@ fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> io::Result<Fing
         keys,
         events,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::getpriority_process;
+
+    use super::*;
+    use crate::StorageOptions;
+
+    #[test]
+    fn the_priority_is_lowered_only_when_the_group_no_longer_waits() {
+        let nice = || getpriority_process(None).unwrap();
+        let (own, folder) = (nice(), tempfile::tempdir().unwrap());
+        let storage = Storage::open(folder.path(), StorageOptions::default()).unwrap();
+        let reader = std::thread::spawn(move || {
+            take(&storage, "group", || assert_eq!(nice(), own)).unwrap();
+            nice()
+        });
+        assert_eq!(reader.join().unwrap(), (own + 10).min(19));
+        assert_eq!(nice(), own);
+    }
 }
