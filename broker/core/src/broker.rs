@@ -23,7 +23,6 @@ use meridian_mqtt::session::SessionLimits;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::NodeId;
-use meridian_raft::in_place;
 use meridian_shard::Reply;
 
 use crate::areas::Areas;
@@ -33,6 +32,7 @@ use crate::delivery::{Dispatch, Following};
 use crate::goodbyes::Goodbyes;
 use crate::limits::LimitsConfig;
 use crate::references::References;
+use crate::rights_rechecks::RightsRechecks;
 use crate::router::{RoutedMessage, ShardIndex, text};
 use crate::session::{ConnectionId, ConnectionIds, Registry};
 use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
@@ -79,6 +79,8 @@ pub struct Broker {
     pub auth: Authenticator,
     /// Topics to which clients may publish and subscribe.
     pub access: Arc<Access>,
+    /// Wakes idle connections when their rights may have changed.
+    pub rights_rechecks: RightsRechecks,
     /// `$SYS`.
     pub sys: Arc<SysTopics>,
     /// Counters of the message path.
@@ -268,29 +270,13 @@ impl Broker {
     /// The same for the connections of some tenants. Waking all others would cost as much as a
     /// position of each, and one tenant can change its rules several times a second.
     pub fn rights_of_tenants_changed(&self, tenants: &ChangedTenants) {
-        if tenants.contains(&None) {
-            return self.rights_changed();
-        }
         self.access.changed();
-        let is_changed = |user: &str| {
-            let tenant = self.auth.cluster().tenant_of_user(user);
-            tenants.contains(&tenant.map(|tenant| Arc::clone(&tenant.name)))
-        };
-        in_place(|| {
-            for session in self.registry.all() {
-                // A client without a proved user may have sent the name of a new one.
-                if session.owner.get().is_none_or(|user| is_changed(user)) {
-                    session.notify_rights_changed();
-                }
-            }
-        });
+        self.rights_rechecks.request(tenants.clone());
     }
 
     /// Certificates may have become invalid: all connections check theirs again.
     pub fn ask_again(&self) {
-        for session in self.registry.all() {
-            session.notify_rights_changed();
-        }
+        self.rights_rechecks.request([None].into());
     }
 
     /// Returns the id of a new connection.

@@ -24,6 +24,7 @@ mod offset;
 pub mod peers;
 pub mod references;
 pub mod replicas;
+pub mod rights_rechecks;
 pub mod router;
 pub mod session;
 pub mod severity;

@@ -316,6 +316,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         command_receipts: Default::default(),
         goodbyes: Default::default(),
         tick_poller: Default::default(),
+        rights_rechecks: Default::default(),
         tenant_rates: Default::default(),
         tenant_usage: Default::default(),
     }

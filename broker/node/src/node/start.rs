@@ -329,6 +329,11 @@ impl Node {
         }
         let (cluster, broker) = (Arc::clone(&self.cluster), Arc::clone(&self.broker));
         broker.auth.cluster().set_current(false);
+        let own = Arc::clone(&broker);
+        self.spawn(async move {
+            let rechecks = &own.rights_rechecks;
+            rechecks.run(&own.registry, own.auth.cluster()).await;
+        });
         let by_region = cluster.agreed.watch_device_scope();
         self.spawn(accounts.clone().follow_device_scope(by_region));
         self.spawn(async move {
