@@ -2,6 +2,7 @@
 
 mod consumer;
 mod endings;
+mod habits;
 mod ticks;
 
 use std::collections::VecDeque;

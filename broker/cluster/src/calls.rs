@@ -285,6 +285,7 @@ async fn judge_fixes(tracking: &Tracking, from: NodeId, fixes: v1::Fixes) -> rep
             carrier: item.carrier,
             part: item.part,
             presumes_home: item.presumes_home,
+            may_wait: false,
         };
         Some((item, None))
     });

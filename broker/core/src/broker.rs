@@ -117,8 +117,10 @@ pub struct Broker {
 /// Whether the positions in a message are judged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Novelty {
+    /// See [`Broker::publish`].
+    New,
     /// See [`Broker::publish_again`].
-    New { resend: bool },
+    MaybeResent,
     /// See [`Broker::publish_repetition`].
     Repetition,
 }
@@ -331,27 +333,43 @@ impl Broker {
     /// # Errors
     /// [`CommandRefusal`].
     pub async fn publish(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
-        self.publish_again(message, false).await.map(drop)
+        (self
+            .publish_with_reports(message, Novelty::New, false)
+            .await)
+            .map(drop)
     }
 
-    /// Does the same as [`Broker::publish`]. With `resend`, the message may have been published
-    /// before, so fixes that their device has sent already are duplicates. Returns the answer for
-    /// a device that asks to keep its positions.
+    /// Does the same as [`Broker::publish`] for a message that may have been published before, so
+    /// fixes that their device has sent already are duplicates. Returns the answer for a device
+    /// that asks to keep its positions. The fixes of a client that publishes seldom wait for the
+    /// batch tick.
     ///
     /// # Errors
     /// [`CommandRefusal`].
     pub async fn publish_again(
         &self,
         message: RoutedMessage,
-        resend: bool,
+        is_seldom: bool,
+    ) -> Result<QuietZone, CommandRefusal> {
+        self.publish_with_reports(message, Novelty::MaybeResent, is_seldom)
+            .await
+    }
+
+    async fn publish_with_reports(
+        &self,
+        message: RoutedMessage,
+        novelty: Novelty,
+        may_wait: bool,
     ) -> Result<QuietZone, CommandRefusal> {
         let reports = match self.tracking.geo.is_feed(&message.topic) {
             true => self.reports(&message).await?,
             false => Vec::new(),
         };
-        let quiet = self.publish_one(message, Novelty::New { resend }).await?;
+        let quiet = self.publish_one(message, novelty, may_wait).await?;
+        // The waits of many reports would add up.
+        let may_wait = may_wait && reports.len() == 1;
         for report in reports {
-            self.publish_one(report, Novelty::New { resend }).await?;
+            self.publish_one(report, novelty, may_wait).await?;
         }
         self.confirm_stored().map(|()| quiet)
     }
@@ -361,7 +379,8 @@ impl Broker {
     /// # Errors
     /// [`CommandRefusal`].
     pub async fn publish_repetition(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
-        self.publish_one(message, Novelty::Repetition).await?;
+        self.publish_one(message, Novelty::Repetition, false)
+            .await?;
         self.confirm_stored()
     }
 
@@ -395,8 +414,9 @@ impl Broker {
         &self,
         message: RoutedMessage,
         novelty: Novelty,
+        may_wait: bool,
     ) -> Result<QuietZone, CommandRefusal> {
-        let resend = novelty != Novelty::New { resend: false };
+        let resend = novelty != Novelty::New;
         let map = self.shards.map_without_hold(&message.topic).await;
         let facts = PublicationFacts {
             // The callers check the rights. Only operators retain messages, and without a quota.
@@ -433,14 +453,11 @@ impl Broker {
             Decision::AlreadyKnown { .. } => Ok(QuietZone::default()),
             Decision::Log(shard) => {
                 let command = message.to_command(None);
-                match self.shards.get(shard).propose(command).await? {
+                if let Reply::Moved(_) = self.shards.get(shard).propose(command).await? {
                     // The region is just moving to a shard of its own.
-                    Reply::Moved(_) => self
-                        .publish_to_next(&message)
-                        .await
-                        .map(|_| QuietZone::default()),
-                    _ => Ok(QuietZone::default()),
+                    self.publish_to_next(&message).await?;
                 }
+                Ok(QuietZone::default())
             }
             Decision::Judge {
                 shard,
@@ -456,6 +473,7 @@ impl Broker {
                     carrier: None,
                     part: None,
                     presumes_home,
+                    may_wait,
                 };
                 self.tracking.publish_fixes(shard, device, item).await
             }

@@ -3,6 +3,7 @@
 //! `socket ─► listener ─► connection or ingest ─► meridian-core`.
 
 pub mod connection;
+mod frequency;
 pub mod http;
 pub mod ingest;
 pub mod listener;

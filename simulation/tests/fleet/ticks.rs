@@ -16,7 +16,7 @@ fn set_clocks(sim: &Sim, wall_offsets_ms: [i64; 3]) {
 
 /// Starts 300 trackers on three nodes. Their region is one shard, so at an `interval` of 250 ms the
 /// batches are regular.
-fn fleet_in_one_shard(sim: &Arc<Sim>, interval: Nanos) -> Fleet {
+pub(super) fn fleet_in_one_shard(sim: &Arc<Sim>, interval: Nanos) -> Fleet {
     let environment = environment_with(sim, Layout::with_region("eu"));
     let fleet = Fleet::connect(environment, 300, THREE_NODES, interval);
     fleet.run(2 * SECOND);

@@ -182,7 +182,7 @@ async fn publish_until_stored(broker: &Broker, message: RoutedMessage, is_repeti
         let published = match is_repetition {
             true => broker.publish_repetition(message.clone()).await,
             // Not every broker sets DUP, so another node may have published each message.
-            false => broker.publish_again(message.clone(), true).await.map(drop),
+            false => broker.publish_again(message.clone(), false).await.map(drop),
         };
         let Err(refusal) = published else { return };
         tracing::debug!(topic = %message.topic, %refusal, "A message of a bridge waits");

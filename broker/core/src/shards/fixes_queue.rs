@@ -36,6 +36,9 @@ pub struct FixesItem {
     /// No replica has shown that the state of the device is in the shard and the region of the
     /// topic. If it is not, the leader returns the publish as moved.
     pub presumes_home: bool,
+    /// A client of this node that sends seldom has it in a request, so it waits for the batch tick.
+    /// For a client of MQTT, the session says that.
+    pub may_wait: bool,
 }
 
 impl FixesItem {
@@ -179,7 +182,8 @@ impl FixesPublish {
         match &self.waiter {
             FixesWaiter::None => true,
             FixesWaiter::Publisher { session, .. } => session.publishes_seldom(),
-            FixesWaiter::Reply(_) | FixesWaiter::Part { .. } => false,
+            FixesWaiter::Reply(_) => self.item.may_wait,
+            FixesWaiter::Part { .. } => false,
         }
     }
 

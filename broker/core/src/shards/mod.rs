@@ -99,7 +99,7 @@ pub(crate) use peer_batches::BatchSizes;
 pub use peer_batches::PeerBatch;
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
 pub(crate) use proposal::ENTRY_TIMEOUT;
-pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
+pub use proposal::{CommandRefusal, FixesWait, Proposal, Publisher, Waiter};
 use prost::Message as _;
 pub use questions::{Question, Questions, Respondent, Unanswered};
 use queue::CommandQueue;

@@ -10,6 +10,7 @@ use meridian_shard::{Admission, Reply, log};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::peer_batches::PeerBatch;
 use super::retained_quota::Reserved;
 use crate::call::CallError;
 use crate::session::{ConnectionId, Mail, SessionHandle};
@@ -42,13 +43,20 @@ impl Proposal {
         match (&self.command, &self.waiter) {
             (Body::Publish(_) | Body::Fixes(_), waiter) => {
                 let publisher = waiter.publisher();
-                !self.is_slice() && publisher.is_some_and(|(session, _)| session.publishes_seldom())
+                let is_seldom = publisher.is_some_and(|(session, _)| session.publishes_seldom());
+                !self.is_slice() && (is_seldom || waiter.is_seldom_request())
             }
+            (_, Waiter::Releaser { session, .. }) => session.publishes_seldom(),
+            (_, Waiter::ReplyAtTick(_)) => true,
             (Body::OpenSession(_) | Body::CloseSession(_) | Body::CloseFigures(_), _)
-            | (Body::Settle(_) | Body::DevicesLeft(_), Waiter::None) => true,
+            | (Body::WillPublished(_) | Body::LastSeen(_) | Body::MoveSinkCursors(_), _)
+            | (Body::Settle(_) | Body::DevicesLeft(_) | Body::Tick(_), Waiter::None)
+            | (Body::Forget(_) | Body::Release(_), Waiter::None) => true,
             (Body::Subscribe(subscribe), _) => {
                 let is_one_of_many = |one: &log::Subscription| one.own_record;
-                subscribe.retained.is_empty() && !subscribe.subscriptions.iter().any(is_one_of_many)
+                let is_later_page =
+                    subscribe.subscriptions.is_empty() && !subscribe.retained.is_empty();
+                !is_later_page && !subscribe.subscriptions.iter().any(is_one_of_many)
             }
             // A handover that is behind, or sends one event in parts, has its next command ready.
             (Body::Enqueue(enqueue), _) => {
@@ -70,6 +78,8 @@ pub enum Waiter {
     /// The outcome is not reported.
     None,
     Reply(oneshot::Sender<Result<Reply, CommandRefusal>>),
+    /// The same for a caller that can wait for the batch tick.
+    ReplyAtTick(oneshot::Sender<Result<Reply, CommandRefusal>>),
     /// The publisher's connection, by its mailbox. If the publish contains fixes, the admission of
     /// the device is told, too.
     Publisher {
@@ -100,12 +110,33 @@ pub enum Waiter {
         device: String,
         /// The connection of this node that sent them, if it waits for the outcome.
         publisher: Option<Publisher>,
-        /// They have come in a regular batch of another node: see `peer_batches.rs`.
-        is_regular: bool,
+        wait: FixesWait,
         done: oneshot::Sender<Result<Reply, CommandRefusal>>,
     },
     /// Devices whose `last seen` times are in the command.
     Seen(Vec<String>),
+}
+
+/// The kind of client behind fixes, if that client has no session on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FixesWait {
+    /// It may need each answer for its next message.
+    Unknown,
+    /// The fixes have come in a regular batch of another node: see `peer_batches.rs`.
+    RegularBatch,
+    /// It sends requests to this node, and seldom.
+    SeldomRequest,
+}
+
+impl FixesWait {
+    /// `may_wait` is that of the fixes, and `batch` is set if they come from another node.
+    pub(crate) fn of(may_wait: bool, batch: Option<PeerBatch>) -> Self {
+        match batch {
+            Some(batch) if batch.is_regular => FixesWait::RegularBatch,
+            None if may_wait => FixesWait::SeldomRequest,
+            Some(_) | None => FixesWait::Unknown,
+        }
+    }
 }
 
 /// Why a command was not applied.
@@ -136,6 +167,16 @@ impl From<CallError> for CommandRefusal {
 }
 
 impl Waiter {
+    pub(super) fn is_seldom_request(&self) -> bool {
+        matches!(
+            self,
+            Waiter::Fixes {
+                wait: FixesWait::SeldomRequest,
+                ..
+            }
+        )
+    }
+
     /// The connection of this node that published the command, by its session's mailbox.
     pub(super) fn publisher(&self) -> Option<(&SessionHandle, ConnectionId)> {
         match self {
@@ -188,7 +229,9 @@ impl Waiter {
     pub(super) fn send_reply(self, reply: Result<Reply, CommandRefusal>) {
         match self {
             Waiter::None | Waiter::Seen(_) => {}
-            Waiter::Reply(sender) | Waiter::Fixes { done: sender, .. } => {
+            Waiter::Reply(sender)
+            | Waiter::ReplyAtTick(sender)
+            | Waiter::Fixes { done: sender, .. } => {
                 // The caller may have stopped waiting.
                 let _gone = sender.send(reply);
             }
@@ -254,6 +297,24 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_subscription_waits_for_the_tick_but_the_later_pages_of_its_retained_messages_do_not() {
+        let waits = |subscriptions: usize, retained: usize| {
+            let command = log::command::Body::Subscribe(log::Subscribe {
+                subscriptions: vec![log::Subscription::default(); subscriptions],
+                retained: vec![log::QueuedMessage::default(); retained],
+                ..Default::default()
+            });
+            let proposal = Proposal {
+                command,
+                connection: None,
+                waiter: Waiter::None,
+            };
+            proposal.waits_for_tick()
+        };
+        assert!(waits(1, 0) && waits(1, 1) && !waits(0, 1));
+    }
+
     /// The answer to the repetition of a position, whose first publish and 39 later ones were still
     /// under way. The first publish ends with `first`, and the others are applied.
     fn answer_to_repetition(first: Result<Reply, CommandRefusal>) -> Result<Reply, CommandRefusal> {
@@ -294,7 +355,7 @@ mod tests {
             let waiter = Waiter::Fixes {
                 device: "truck".to_owned(),
                 publisher: None,
-                is_regular: false,
+                wait: FixesWait::Unknown,
                 done,
             };
             waiter.answer(reply, &admission);

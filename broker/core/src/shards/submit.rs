@@ -20,6 +20,9 @@ use super::{COMMAND_TIMEOUT, QUEUE_TIMEOUT, Shard, overload, room_waits};
 /// Waiting commands from which a shard has a [backlog](Shard::has_backlog).
 const BACKLOG_MIN: usize = 128;
 
+/// [`Waiter::Reply`] or [`Waiter::ReplyAtTick`].
+type ReplyWaiter = fn(oneshot::Sender<Result<Reply, CommandRefusal>>) -> Waiter;
+
 impl Shard {
     /// Proposes a command and waits until it is applied here.
     ///
@@ -36,6 +39,15 @@ impl Shard {
         connection: Option<log::Connection>,
         command: log::command::Body,
     ) -> Result<Reply, CommandRefusal> {
+        self.propose_with(connection, command, Waiter::Reply).await
+    }
+
+    async fn propose_with(
+        &self,
+        connection: Option<log::Connection>,
+        command: log::command::Body,
+        waiter: ReplyWaiter,
+    ) -> Result<Reply, CommandRefusal> {
         if !self.gate.takes_commands() {
             return Err(CommandRefusal::Unavailable);
         }
@@ -44,7 +56,7 @@ impl Shard {
         self.submit_with(Box::new(Proposal {
             command,
             connection,
-            waiter: Waiter::Reply(sender),
+            waiter: waiter(sender),
         }))
         .await;
         let reply = match runtime::timeout(COMMAND_TIMEOUT, receiver).await {
@@ -218,9 +230,21 @@ impl Shard {
     /// # Errors
     /// [`CommandRefusal`] if some may still be in flight.
     pub async fn drained(&self) -> Result<(), CommandRefusal> {
+        self.drained_by(Waiter::Reply).await
+    }
+
+    /// Does the same as [`Shard::drained`], but lets these commands wait for their batch tick.
+    ///
+    /// # Errors
+    /// [`CommandRefusal`] if some may still be in flight.
+    pub async fn drained_at_tick(&self) -> Result<(), CommandRefusal> {
+        self.drained_by(Waiter::ReplyAtTick).await
+    }
+
+    async fn drained_by(&self, waiter: ReplyWaiter) -> Result<(), CommandRefusal> {
         // Fixes come first: if this node leads the shard, they become commands.
         self.fixes_drained().await;
-        match self.propose_barrier().await {
+        match self.propose_with(None, barrier(), waiter).await.map(drop) {
             // Its last commands were waited for before it was removed.
             Err(_) if self.is_removed() => Ok(()),
             answer => answer,
@@ -239,7 +263,10 @@ impl Shard {
 
     /// Proposes a command without effect. Afterwards, this node sees all earlier entries.
     pub(super) async fn propose_barrier(&self) -> Result<(), CommandRefusal> {
-        let nothing = log::command::Body::Tick(log::Tick::default());
-        self.propose(nothing).await.map(drop)
+        self.propose(barrier()).await.map(drop)
     }
+}
+
+fn barrier() -> log::command::Body {
+    log::command::Body::Tick(log::Tick::default())
 }

@@ -224,7 +224,9 @@ impl Unapplied {
                         .map_or(Waiter::None, |device| Waiter::Seen(vec![device])),
                     Waiter::Releaser { .. } | Waiter::Receiver { .. } => Waiter::None,
                     Waiter::Fixes { device, .. } => Waiter::Seen(vec![device.clone()]),
-                    Waiter::None | Waiter::Reply(_) | Waiter::Seen(_) => return None,
+                    Waiter::None | Waiter::Reply(_) | Waiter::ReplyAtTick(_) | Waiter::Seen(_) => {
+                        return None;
+                    }
                 };
                 Some(std::mem::replace(waiter, stays))
             };

@@ -28,8 +28,9 @@ use super::Tracking;
 use crate::agreed::LogVersion;
 use crate::router::ShardIndex;
 use crate::shards::{
-    BatchSizes, COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, PeerBatch,
-    Proposal, Publisher, Queued, Redirected, SLOW_COMMAND_TIMEOUT, Shard, TickPhase, Waiter,
+    BatchSizes, COMMAND_TIMEOUT, CommandRefusal, FixesItem, FixesPublish, FixesQueue, FixesWait,
+    PeerBatch, Proposal, Publisher, Queued, Redirected, SLOW_COMMAND_TIMEOUT, Shard, TickPhase,
+    Waiter,
 };
 
 /// Maximum number of publishes in one batch.
@@ -275,14 +276,14 @@ fn keep_moves(
 pub(super) fn waiter(
     device: Option<String>,
     publisher: Option<Publisher>,
-    batch: Option<PeerBatch>,
+    wait: FixesWait,
     done: oneshot::Sender<Result<Reply, CommandRefusal>>,
 ) -> Waiter {
     match device {
         Some(device) => Waiter::Fixes {
             device,
             publisher,
-            is_regular: batch.is_some_and(|batch| batch.is_regular),
+            wait,
             done,
         },
         None => Waiter::Reply(done),
@@ -386,7 +387,7 @@ impl Tracking {
                 waiting.push(Err(CommandRefusal::Moved));
                 continue;
             }
-            let connection = item.connection.clone();
+            let (connection, wait) = (item.connection.clone(), FixesWait::of(item.may_wait, batch));
             let sender = publisher
                 .as_ref()
                 .map(|(session, connection)| (&**session, *connection));
@@ -407,7 +408,7 @@ impl Tracking {
             let proposal = Box::new(Proposal {
                 command,
                 connection,
-                waiter: waiter(device.clone(), publisher, batch, done),
+                waiter: waiter(device.clone(), publisher, wait, done),
             });
             if !shard.submit_with(proposal).await {
                 refused.extend(device);

@@ -202,6 +202,8 @@ impl FixesPublish {
             item.once = None;
         }
         item.part = Some(part);
+        // The waits of the parts would add up.
+        item.may_wait = false;
         let publisher = self.publisher();
         let publish = FixesPublish {
             device: self.device.clone(),

@@ -13,7 +13,9 @@ use tokio::sync::oneshot;
 use super::fixes::{outcome, waiter};
 use super::{Tracking, may_need_parts};
 use crate::router::ShardIndex;
-use crate::shards::{CommandRefusal, FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected};
+use crate::shards::{
+    CommandRefusal, FixesItem, FixesPublish, FixesWait, FixesWaiter, Proposal, Redirected,
+};
 
 impl Tracking {
     /// Publishes fixes to the shard `index`. `device` is the key of their device. Returns when they
@@ -28,6 +30,9 @@ impl Tracking {
         item: FixesItem,
     ) -> Result<QuietZone, CommandRefusal> {
         let shard = self.shards.get(index);
+        if item.may_wait {
+            shard.ticks.count_publish(runtime::now());
+        }
         let is_direct = shard.judges_here(&device)
             && !item.presumes_home
             && !self.redirects.has(&device)
@@ -62,13 +67,13 @@ impl Tracking {
         index: ShardIndex,
         item: FixesItem,
     ) -> Result<QuietZone, CommandRefusal> {
-        let connection = item.connection.clone();
+        let (connection, may_wait) = (item.connection.clone(), item.may_wait);
         let Some((command, device)) = self.judge(index, item, None) else {
             return Ok(QuietZone::default());
         };
         let shard = self.shards.get(index);
         let (done, answer) = oneshot::channel();
-        let waiter = waiter(device, None, None, done);
+        let waiter = waiter(device, None, FixesWait::of(may_wait, None), done);
         if !shard.gate.takes_publications() {
             waiter.answer(Err(CommandRefusal::Unavailable), &shard.admission);
             return Err(CommandRefusal::Unavailable);

@@ -328,6 +328,7 @@ fn as_fixes(
         connection: command.connection,
         part: None,
         presumes_home: false,
+        may_wait: false,
     };
     Ok(Box::new(FixesPublish {
         device,

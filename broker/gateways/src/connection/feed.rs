@@ -98,6 +98,7 @@ async fn report(
         carrier: carrier(broker, link.connection),
         part: None,
         presumes_home: device.presumes_home,
+        may_wait: false,
     };
     let submission = ShardSubmission::of_fixes(shard, device, item, waiter);
     // Parts of a large message are routed one by one.

@@ -32,7 +32,6 @@ mod devices;
 mod encoding;
 mod events;
 mod feed;
-mod frequency;
 mod groups;
 mod input;
 mod link;

@@ -25,7 +25,6 @@ use meridian_shard::log;
 use super::burst::PublishBurst;
 use super::crossing::PublishedDevice;
 use super::devices::{ConnectionDevices, carrier};
-use super::frequency::PublishFrequency;
 use super::link::AcceptedClient;
 use super::lookups::{Lookup, ShardFacts};
 use super::published::PendingShards;
@@ -34,6 +33,7 @@ use super::releases::UnreleasedPublications;
 use super::scope::SessionScope;
 use super::submission::{ShardSubmission, submit};
 use super::traced::describe_publication;
+use crate::frequency::PublishFrequency;
 
 /// All that a connection remembers of the publications of its client.
 #[derive(Default)]
@@ -460,6 +460,7 @@ impl Publishing<'_> {
                 carrier: carrier(self.scope.broker, link.connection),
                 part: None,
                 presumes_home: device.presumes_home,
+                may_wait: false,
             };
             let is_direct = shard.judges_here(&device.key)
                 && !may_need_parts(&item.message)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::Either;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::{ShardIndex, ShardMap};
@@ -52,7 +53,14 @@ impl PendingShards {
     ///
     /// While a shard has no leader, older retained messages must do, and the subscription receives
     /// the entries that this replica lacks as events.
-    pub(super) async fn catch_up(&mut self, broker: &Broker, shards: &BTreeSet<ShardIndex>) {
+    ///
+    /// `may_wait`: the client can wait for the batch tick.
+    pub(super) async fn catch_up(
+        &mut self,
+        broker: &Broker,
+        shards: &BTreeSet<ShardIndex>,
+        may_wait: bool,
+    ) {
         let published = *self;
         if let PendingShards::To(shard) = published
             && shards.contains(&shard)
@@ -64,8 +72,11 @@ impl PendingShards {
             .map(|shard| async move {
                 let begun = runtime::now();
                 if published.may_include(shard.index) {
-                    let drained =
-                        shard.timeout_without_progress(NEW_LEADER_TIMEOUT, shard.drained());
+                    let drained = match may_wait {
+                        true => Either::Left(shard.drained_at_tick()),
+                        false => Either::Right(shard.drained()),
+                    };
+                    let drained = shard.timeout_without_progress(NEW_LEADER_TIMEOUT, drained);
                     let _no_leader = drained.await;
                 } else if !broker.is_alone && shard.has_replica() {
                     shard.catch_up(NEW_LEADER_TIMEOUT).await;

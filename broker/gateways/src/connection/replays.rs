@@ -165,7 +165,9 @@ impl OpenReplays {
                 .filter(|_| erasures > 0)
                 .map(|it| it.index)
                 .collect();
-            PendingShards::default().catch_up(broker, &sources).await;
+            PendingShards::default()
+                .catch_up(broker, &sources, false)
+                .await;
             self.reader = ReplayReader::new(&broker.shards, replay).map(|it| (it, erasures));
         }
         let (reader, erasures) = self.reader.as_mut().ok_or(ReplayFailure::Unavailable)?;

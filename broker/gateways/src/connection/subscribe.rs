@@ -129,7 +129,7 @@ impl ClientSubscriptions {
         let map = scope.broker.shards.map();
         let filters = subscribe.filters.iter().map(|wanted| &wanted.filter);
         let reached = reached(&map, filters);
-        if !catch_up(scope.broker, published, &reached).await {
+        if !catch_up(&scope, published, &reached).await {
             return scope.disconnect_unavailable();
         }
         let replayed = self.replays.filter_count();
@@ -330,12 +330,15 @@ impl ClientSubscriptions {
 /// Waits for the earlier publications in the `reached` shards. Returns false if this node has not
 /// heard of one of them yet, and so cannot tell its new events from old ones.
 async fn catch_up(
-    broker: &Broker,
+    scope: &SessionScope<'_>,
     published: &mut PendingShards,
     reached: &BTreeSet<ShardIndex>,
 ) -> bool {
+    let (broker, handle) = (scope.broker, &scope.link.handle);
     if !broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
-        Box::pin(published.catch_up(broker, reached)).await;
+        // A client that has published to several shards would wait in each further SUBSCRIBE.
+        let may_wait = handle.publishes_seldom() && *published != PendingShards::ToSeveral;
+        Box::pin(published.catch_up(broker, reached, may_wait)).await;
     }
     // A shard that is down has no new events. At its return, such subscribers are disconnected.
     let mut shards = reached.iter().map(|shard| broker.shards.get(*shard));

@@ -10,8 +10,8 @@ use meridian_core::tick_poller::TickPoller;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use super::frequency::PublishFrequency;
 use super::stream::ClientStream;
+use crate::frequency::PublishFrequency;
 
 /// Whether a connection is read only shortly before batch ticks.
 #[derive(Default)]

@@ -37,7 +37,7 @@ pub(super) async fn unsubscribe(
     let mut reached = reached(&scope.broker.shards.map(), &unsubscribe.filters);
     reached.retain(|shard| published.may_include(*shard));
     if !reached.is_empty() {
-        Box::pin(published.catch_up(scope.broker, &reached)).await;
+        Box::pin(published.catch_up(scope.broker, &reached, false)).await;
     }
     let mut reasons = Vec::with_capacity(unsubscribe.filters.len());
     let mut gone: Vec<TopicFilter> = Vec::new();

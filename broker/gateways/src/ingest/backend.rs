@@ -292,9 +292,10 @@ impl IngestBackend {
     pub(super) async fn publish(
         &self,
         message: RoutedMessage,
+        is_seldom: bool,
     ) -> Result<QuietZone, CommandRefusal> {
         let receipts = &self.broker.command_receipts;
         receipts.note_publication(&message.topic, &message.payload, message.received_ms);
-        self.broker.publish_again(message, true).await
+        self.broker.publish_again(message, is_seldom).await
     }
 }

@@ -27,6 +27,7 @@ use rustls::pki_types::CertificateDer;
 use super::RETRY_AFTER;
 use super::backend::{IngestBackend, LoginKeys};
 use super::sender::DevicePublisher;
+use crate::frequency::PublishFrequency;
 use crate::http::HttpProblem;
 
 /// Logins that one connection remembers. A proxy may send the requests of many clients over it.
@@ -42,6 +43,7 @@ pub(super) struct IngestPeer {
     user: Option<Text>,
     certificate: Option<Mutex<DeviceCertificate>>,
     logins: Mutex<HashMap<LoginKey, Arc<Login>>>,
+    frequency: Arc<Mutex<PublishFrequency>>,
 }
 
 /// A certificate that was accepted in the handshake.
@@ -74,6 +76,8 @@ pub(super) struct Login {
     /// The client id that the request asked for, or an empty one.
     client_id: Text,
     from: (SocketAddr, ListenerKind),
+    /// Counts all publishes of the connection, because a proxy may send them one after the other.
+    pub(super) frequency: Arc<Mutex<PublishFrequency>>,
     /// For the device that the last message was about.
     last: Mutex<Option<Arc<DevicePublisher>>>,
 }
@@ -182,6 +186,7 @@ impl IngestPeer {
             user: peer.user,
             certificate: peer.certificate_check.map(certificate),
             logins: Mutex::default(),
+            frequency: Arc::default(),
         }
     }
 
@@ -234,6 +239,7 @@ impl IngestPeer {
             until: runtime::now() + LOGIN_LIFETIME,
             client_id: claim.client_id,
             from: (self.address, self.listener),
+            frequency: Arc::clone(&self.frequency),
             last: Mutex::default(),
         });
         let mut logins = self.logins.lock();
@@ -339,6 +345,7 @@ impl Login {
             user: user.clone(),
             from: self.from,
             counted_as: counted_as.into(),
+            frequency: Arc::clone(&self.frequency),
         });
         *self.last.lock() = Some(Arc::clone(&sender));
         Ok(sender)

@@ -58,7 +58,8 @@ impl IngestPublisher {
         if let Some(of_client) = &sender.tenant {
             self.backend.take_tenant_rate(of_client, &message);
         }
-        let published = self.backend.publish(message).await;
+        let is_seldom = sender.frequency.lock().requested(runtime::now());
+        let published = self.backend.publish(message, is_seldom).await;
         if let (Some(of_client), Ok(_)) = (&sender.tenant, &published) {
             of_client.meter.received(payload_bytes);
         }
@@ -132,6 +133,9 @@ impl IngestPublisher {
         let mut by_device: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for report in reports {
             by_device.entry(report.device).or_default().push(report.fix);
+        }
+        if by_device.len() > 1 {
+            login.frequency.lock().note_series(runtime::now());
         }
         for (device, mut fixes) in by_device {
             let payload = match fixes.len() {

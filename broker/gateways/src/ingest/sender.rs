@@ -8,7 +8,9 @@ use meridian_auth::peer::ListenerKind;
 use meridian_core::tenants::ClientTenant;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
+use parking_lot::Mutex;
 
+use crate::frequency::PublishFrequency;
 use crate::http::HttpProblem;
 
 /// The client as the publisher of messages about one device.
@@ -25,6 +27,8 @@ pub(super) struct DevicePublisher {
     pub(super) from: (SocketAddr, ListenerKind),
     /// The name under which its publications are counted.
     pub(super) counted_as: Box<str>,
+    /// Counts the publishes of its connection.
+    pub(super) frequency: Arc<Mutex<PublishFrequency>>,
 }
 
 impl DevicePublisher {

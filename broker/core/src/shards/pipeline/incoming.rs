@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::POLL_INTERVAL;
 use crate::shards::leader::Leader;
 use crate::shards::peer_batches::LATE_BATCH_TIMEOUT;
-use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
+use crate::shards::proposal::{CommandRefusal, FixesWait, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::{QueueReceiver, Queued};
 use crate::shards::rounds::{ROUND_DELAY, Rounds};
 use crate::shards::ticks::{TickPhase, Ticks};
@@ -214,13 +214,20 @@ fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
 /// A publish of another node waits only in a regular batch, because its client may send often.
 fn waits_for_late_batches(proposal: &Queued<Box<Proposal>>) -> bool {
     match has_unknown_publisher(proposal) {
-        true => matches!(proposal.waiter, Waiter::Fixes { is_regular, .. } if is_regular),
+        true => matches!(
+            proposal.waiter,
+            Waiter::Fixes {
+                wait: FixesWait::RegularBatch,
+                ..
+            }
+        ),
         false => proposal.waits_for_tick(),
     }
 }
 
 fn has_unknown_publisher(proposal: &Proposal) -> bool {
-    is_publish(&proposal.command) && proposal.waiter.publisher().is_none()
+    let waiter = &proposal.waiter;
+    is_publish(&proposal.command) && waiter.publisher().is_none() && !waiter.is_seldom_request()
 }
 
 /// Returns how many of the waiting commands fit into one entry: at least one.
@@ -267,14 +274,14 @@ mod tests {
 
     #[test]
     fn a_publish_of_another_node_waits_for_late_batches_only_in_a_regular_batch() {
-        for is_regular in [false, true] {
+        for (wait, is_regular) in [(FixesWait::Unknown, false), (FixesWait::RegularBatch, true)] {
             let proposal = Proposal {
                 command: log::command::Body::Fixes(log::Fixes::default()),
                 connection: None,
                 waiter: Waiter::Fixes {
                     device: "bus".to_owned(),
                     publisher: None,
-                    is_regular,
+                    wait,
                     done: oneshot::channel().0,
                 },
             };
@@ -317,7 +324,7 @@ mod tests {
         // Fixes that were on their way to another leader.
         let mut fixes = publication(&slow, 1, 5, false);
         fixes.waiter = Waiter::Fixes {
-            is_regular: false,
+            wait: FixesWait::Unknown,
             device: "d".to_owned(),
             publisher: Some((Arc::clone(&slow), ConnectionId::numbered(1))),
             done: oneshot::channel().0,

@@ -14,7 +14,8 @@ use tokio::sync::oneshot;
 
 use crate::router::ShardIndex;
 use crate::shards::{
-    CommandRefusal, ENTRY_TIMEOUT, Proposal, Respondent, SLOW_COMMAND_TIMEOUT, Shard, Waiter,
+    CommandRefusal, ENTRY_TIMEOUT, FixesWait, Proposal, Respondent, SLOW_COMMAND_TIMEOUT, Shard,
+    Waiter,
 };
 use crate::tracking::Tracking;
 use crate::tracking::questions::LeftPosition;
@@ -156,7 +157,7 @@ impl Tracking {
             }),
             connection: None,
             waiter: Waiter::Fixes {
-                is_regular: false,
+                wait: FixesWait::Unknown,
                 device: release.device,
                 publisher: None,
                 done,

@@ -13,18 +13,30 @@ const BURST_WINDOW: Duration = Duration::from_secs(2);
 
 /// The recent publishes of one connection.
 #[derive(Debug, Default)]
-pub(super) struct PublishFrequency {
+pub(crate) struct PublishFrequency {
     /// When they would all have been sent at the pace of [`INTERVAL_MIN`].
     paced_until: Option<Instant>,
 }
 
 impl PublishFrequency {
     /// Records a publish. Returns whether the client publishes seldom.
-    pub(super) fn published(&mut self, now: Instant) -> bool {
+    pub(crate) fn published(&mut self, now: Instant) -> bool {
         let until = self.paced_until.map_or(now, |until| until.max(now)) + INTERVAL_MIN;
         // A client that has become quiet counts as such after a few seconds.
         self.paced_until = Some(until.min(now + 2 * BURST_WINDOW));
         until <= now + BURST_WINDOW
+    }
+
+    /// Does the same as [`PublishFrequency::published`] for a request. The first one says nothing
+    /// about its client: many programs open a connection for each request.
+    pub(crate) fn requested(&mut self, now: Instant) -> bool {
+        let is_first = self.paced_until.is_none();
+        self.published(now) && !is_first
+    }
+
+    /// Records that the client has many publishes ready, each of which waits for the one before.
+    pub(crate) fn note_series(&mut self, now: Instant) {
+        self.paced_until = Some(now + 2 * BURST_WINDOW);
     }
 }
 
@@ -51,6 +63,21 @@ mod tests {
         let (mut tracker, mut now) = (PublishFrequency::default(), Instant::now());
         assert_eq!(seldom(&mut tracker, &mut now, 12, 0), 12);
         assert_eq!(seldom(&mut tracker, &mut now, 100, 200), 100);
+    }
+
+    #[test]
+    fn the_first_request_of_a_connection_does_not_wait() {
+        let (mut tracker, now) = (PublishFrequency::default(), Instant::now());
+        assert!(!tracker.requested(now));
+        assert!(tracker.requested(now + Duration::from_secs(10)));
+    }
+
+    #[test]
+    fn no_publish_of_a_series_waits() {
+        let (mut server, mut now) = (PublishFrequency::default(), Instant::now());
+        server.note_series(now);
+        assert_eq!(seldom(&mut server, &mut now, 10, 5), 0);
+        assert_eq!(seldom(&mut server, &mut now, 1, 3000), 1);
     }
 
     #[test]
