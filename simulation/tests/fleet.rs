@@ -4,6 +4,7 @@ mod consumer;
 mod endings;
 mod habits;
 mod ticks;
+mod wills;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

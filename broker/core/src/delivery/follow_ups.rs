@@ -17,28 +17,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use meridian_access::{Access, OwnRules, RuleClient};
+use futures::future::join_all;
+use meridian_access::Access;
 use meridian_auth::Authenticator;
 use meridian_base::clock::Clocks;
-use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
-use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
-use meridian_shard::{MetaState, Reply, SessionEpoch, ShardState, log};
+use meridian_shard::{MetaState, SessionEpoch, ShardState, log};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::lanes::Lanes;
-use crate::accounts::allows_will;
-use crate::bridge_state;
+use super::wills::{is_confirmed, publish_will, release};
 use crate::command_receipts::JOB_ID_MARK;
-use crate::router::{RoutedMessage, ShardIndex};
-use crate::shards::{OverQuota, Respondent, RetainedQuota, Shard, Shards, WillIds};
+use crate::router::ShardIndex;
+use crate::shards::{Respondent, RetainedQuota, Shard, Shards, WillIds};
 
 /// Maximum number of waiting follow-ups. The next scan finds any further work.
 const FOLLOW_UPS_MAX: usize = 4096;
 /// Interval between two scans for unfinished work.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The same while more work waits than the queue of a shard holds.
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Follow-ups for one shard that share their log entries. In a fleet, such a batch takes a batch
+/// tick or two, so the wills of a lost network leave room for the positions.
+const BATCH_MAX: usize = 64;
 /// Records of connections that a scan reads in a shard, while it finds few of ended sessions. Each
 /// device has one, and the shard waits meanwhile.
 const VISITED_MIN: usize = 500;
@@ -100,7 +103,7 @@ impl FollowUps {
 }
 
 /// Runs the follow-ups of the shards that this node leads, until `stop` is set. Follow-ups that
-/// write to the same shard run one after the other.
+/// write to the same shard run in batches, one batch after the other.
 pub async fn run(
     shards: Arc<Shards>,
     meta: Arc<Mutex<MetaState>>,
@@ -111,13 +114,9 @@ pub async fn run(
     mut stop: watch::Receiver<bool>,
 ) {
     let (shards, quota, clocks) = (&*shards, &*quota, &*clocks);
-    let mut lanes = Lanes::new(1, |_, follow_ups: Vec<FollowUp>| {
-        async move {
-            for follow_up in follow_ups {
-                perform(shards, checks, (quota, clocks), follow_up).await;
-            }
-        }
-        .boxed()
+    let mut lanes = Lanes::new(BATCH_MAX, |_, batch| {
+        let perform = move |follow_up| perform(shards, checks, (quota, clocks), follow_up);
+        perform_batch(batch, perform).boxed()
     });
     let mut pointers = delete_pointers(shards).boxed();
     let mut cursor = ConnectionCursor::default();
@@ -134,18 +133,21 @@ pub async fn run(
                 if has_light_nodes && scans.is_multiple_of(SCANS_PER_QUESTION) {
                     follow_ups.extend(left_elsewhere(shards));
                 }
+                let mut left = 0;
                 for follow_up in follow_ups {
                     let to = follow_up.leads_to(shards);
-                    if !busy.contains(&to) {
-                        // If there is no room, the next scan finds the work again.
-                        let _left = lanes.add(to, follow_up);
-                    }
+                    // The next scan finds this work again.
+                    let is_left = busy.contains(&to) || lanes.add(to, follow_up).is_err();
+                    left += usize::from(is_left && shards.find(to).is_some_and(|it| !it.is_down()));
                 }
-                poll_at = runtime::now() + POLL_INTERVAL;
+                let interval = if left > BATCH_MAX { BACKLOG_POLL_INTERVAL } else { POLL_INTERVAL };
+                poll_at = runtime::now() + interval;
             }
             follow_up = queue.recv() => match follow_up {
                 Some(follow_up) => {
-                    let _left = lanes.add(follow_up.leads_to(shards), follow_up);
+                    if lanes.add(follow_up.leads_to(shards), follow_up).is_err() {
+                        poll_at = poll_at.min(runtime::now() + BACKLOG_POLL_INTERVAL);
+                    }
                 }
                 None => return,
             },
@@ -154,6 +156,35 @@ pub async fn run(
             _ = stop.changed() => return,
         }
     }
+}
+
+/// Performs the follow-ups of different clients together, and those of one client in their order.
+///
+/// Nothing may delete the id of a will between the moment at which a follow-up reads that will and
+/// its publication. So the follow-ups that concern all clients come afterwards.
+async fn perform_batch<F: Future<Output = ()>>(
+    batch: Vec<FollowUp>,
+    perform: impl Fn(FollowUp) -> F,
+) {
+    let mut of_clients: Vec<Vec<FollowUp>> = Vec::new();
+    let mut of_all = Vec::new();
+    for follow_up in batch {
+        let client_id = follow_up.client_id();
+        let mut known = of_clients.iter_mut();
+        match known.find(|earlier| earlier[0].client_id() == client_id) {
+            Some(earlier) => earlier.push(follow_up),
+            None if client_id.is_some() => of_clients.push(vec![follow_up]),
+            None => of_all.push(follow_up),
+        }
+    }
+    let perform = &perform;
+    let in_order = |follow_ups: Vec<FollowUp>| async move {
+        for follow_up in follow_ups {
+            perform(follow_up).await;
+        }
+    };
+    join_all(of_clients.into_iter().map(in_order)).await;
+    in_order(of_all).await;
 }
 
 /// Deletes the unused pointers of the default shards that this node leads, for ever.
@@ -170,6 +201,17 @@ async fn delete_pointers(shards: &Shards) {
 }
 
 impl FollowUp {
+    /// The client that the follow-up concerns; `None` for all clients.
+    fn client_id(&self) -> Option<&str> {
+        match self {
+            FollowUp::PublishWill { once, .. } | FollowUp::Release { once, .. } => {
+                Some(&once.client_id)
+            }
+            FollowUp::Forget { client_id, .. } => Some(client_id),
+            FollowUp::ReleaseAll { .. } => None,
+        }
+    }
+
     /// The shard that the follow-up writes to.
     fn leads_to(&self, shards: &Shards) -> ShardIndex {
         match self {
@@ -296,15 +338,6 @@ fn left_over(
     follow_ups
 }
 
-/// Whether this node leads the home of a will, and the will is confirmed. Another leader may be
-/// ahead of this replica.
-fn is_confirmed(shards: &Shards, will: &log::Once) -> bool {
-    let home = shards.certain_home_of(&will.client_id);
-    // The session may have ended in its former home shard, before its region got its own.
-    let is_leaving = |of: &Shard| of.state.lock().leaving_will(will).is_some();
-    home.is_some_and(|home| home.leading.leads()) && !shards.iter().any(is_leaving)
-}
-
 async fn perform(
     shards: &Shards,
     checks: (&Authenticator, &Access),
@@ -344,151 +377,29 @@ async fn perform(
     }
 }
 
-/// Publishes a will under its exactly-once id, confirms it, and deletes the id, in this order.
-/// After a crash at any point, the id or the confirmation shows which steps were done. A will that
-/// its client may no longer publish is only confirmed.
-async fn publish_will(
-    shards: &Shards,
-    (auth, access): (&Authenticator, &Access),
-    (quota, clocks): (&RetainedQuota, &Clocks),
-    home: ShardIndex,
-    once: log::Once,
-) {
-    // Another follow-up, or a former leader, may concern the same will. Without its id, only the
-    // term in the command prevents a second publication.
-    let Some(term) = shards.get(home).leading.term() else {
-        return;
-    };
-    let mut leaving = shards.get(home).state.lock().leaving_will(&once).cloned();
-    // This node may have missed the removal of the user. The next scan tries again.
-    leaving.take_if(|will| !will.publisher_user.is_empty() && !auth.cluster().is_current());
-    let Some(mut message) = leaving else { return };
-    let Some(topic) = crate::router::topic(&message.topic) else {
-        return;
-    };
-    let confirm = log::command::Body::WillPublished(log::WillPublished {
-        client_id: once.client_id.clone(),
-        connection_epoch: once.epoch,
-    });
-    let region = shards.map().client_region(&once.client_id);
-    let needs_user = std::mem::take(&mut message.needs_user);
-    if !allows_will(auth, &message.publisher_user, needs_user)
-        || !may_still_publish(access, &message, (&once.client_id, region), &topic)
-    {
-        metrics::counter!("meridian_messages_dropped_total", "reason" => "not_authorized")
-            .increment(1);
-        shards.get(home).submit(confirm).await;
-        return;
-    }
-    let outgoing = RoutedMessage::from_message(&message);
-    let has_rules = message.publisher_rules.take().is_some();
-    let index = shards.map().of_topic(&topic);
-    message.received_ms = clocks.message_ms();
-    let mut reserved = None;
-    if let Some(outgoing) = outgoing.filter(|_| message.retain) {
-        match quota.reserve(&outgoing, shards).await {
-            Ok(Ok(room)) => reserved = room,
-            Ok(Err(OverQuota)) => retain_no_more(&mut message),
-            Err(error) => {
-                tracing::warn!(client = once.client_id, %error, "Could not publish a will yet");
-                return;
-            }
-        }
-    }
-    if message.retain {
-        message.publisher_rules = has_rules.then(Box::default);
-    }
-    let publish = log::command::Body::Publish(log::Publish {
-        message: Some(message),
-        once: Some(once.clone()),
-        lead: Some(log::Lead {
-            shard: shards.get(home).name.clone(),
-            term,
-        }),
-    });
-    let published = shards.get(index).propose(publish).await;
-    drop(reserved);
-    // Publishing fails while the region is being moved; the next scan tries again.
-    if !matches!(published, Ok(Reply::Done | Reply::Duplicate)) {
-        tracing::warn!(client = once.client_id, "Could not publish a will yet");
-        return;
-    }
-    if shards.get(home).propose(confirm).await.is_ok() {
-        release(shards, index, (home, Some(term)), once).await;
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Subscribers still get a will for which its user has no room, but it is not retained.
-fn retain_no_more(will: &mut log::Message) {
-    metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota").increment(1);
-    Limit::Retained.count();
-    will.retain = false;
-}
-
-/// Whether the client may publish its will. Rights may have been taken away since CONNECT.
-fn may_still_publish(
-    access: &Access,
-    will: &log::Message,
-    (client_id, region): (&str, Option<&str>),
-    topic: &TopicName,
-) -> bool {
-    let own = will.publisher_rules.as_ref();
-    let own = own.map(|own| OwnRules::parse(&own.json));
-    // The rules were valid when they were stored. Rules that cannot be parsed now allow nothing.
-    let Ok(own) = own.transpose() else {
-        return false;
-    };
-    let client = RuleClient {
-        id: client_id,
-        user: Some(will.publisher_user.as_str()).filter(|user| !user.is_empty()),
-        region,
-        own: own.as_ref(),
-    };
-    let (rights, _) = access.rights(client);
-    bridge_state::may_publish(&rights, client_id, topic, &will.payload)
-}
-
-/// Deletes the exactly-once id of a will that is published and confirmed. `shard` has the id, and
-/// knows the leader of `home` in the term `known`.
-///
-/// A former leader of the home may have read the will before it was confirmed, and its publication
-/// may still be on the way. Without the id, `shard` rejects it only if it knows a later term. So
-/// the present leader deletes the id, after `shard` knows its term.
-async fn release(
-    shards: &Shards,
-    shard: ShardIndex,
-    (home, known): (ShardIndex, Option<u64>),
-    once: log::Once,
-) {
-    let home = shards.get(home);
-    // Without the lease, there may be a later leader. The next scan finds the id again.
-    let Some(term) = home
-        .leading
-        .term()
-        .filter(|_| home.leading.has_lease(&home.group))
-    else {
-        return;
-    };
-    if home.state.lock().leaving_will(&once).is_some() {
-        return;
-    }
-    if known != Some(term) {
-        let lead = log::Lead {
-            shard: home.name.clone(),
-            term,
+    #[tokio::test]
+    async fn clients_overlap_but_no_follow_up_overlaps_another_one_of_its_client() {
+        let (home, steps) = (ShardIndex(0), Mutex::new(Vec::new()));
+        let will = |client_id: &str| FollowUp::PublishWill {
+            home,
+            once: log::Once {
+                client_id: client_id.to_owned(),
+                ..Default::default()
+            },
         };
-        let without_message = log::command::Body::Publish(log::Publish {
-            lead: Some(lead),
-            ..Default::default()
-        });
-        let reply = shards.get(shard).propose(without_message).await;
-        if !matches!(reply, Ok(Reply::Done)) {
-            return;
-        }
+        let all = FollowUp::ReleaseAll { shard: home };
+        let steps = &steps;
+        let perform = |follow_up: FollowUp| async move {
+            let name = follow_up.client_id().unwrap_or("*");
+            steps.lock().push(format!("<{name}"));
+            tokio::task::yield_now().await;
+            steps.lock().push(format!("{name}>"));
+        };
+        perform_batch(vec![will("a"), all, will("b"), will("a")], perform).await;
+        assert_eq!(steps.lock().join(" "), "<a <b a> <a b> a> <* *>");
     }
-    let release = log::Release { once: Some(once) };
-    shards
-        .get(shard)
-        .submit(log::command::Body::Release(release))
-        .await;
 }

@@ -72,9 +72,11 @@ impl<'a, T> Lanes<'a, T> {
         self.under_way.push(work.map(move |()| shard).boxed());
     }
 
-    /// Returns the shards that have work in progress.
+    /// Returns the shards for which a whole batch waits behind the work in progress.
     pub(super) fn busy(&self) -> BTreeSet<ShardIndex> {
-        self.waiting.keys().copied().collect()
+        let lanes = self.waiting.iter();
+        let behind = lanes.filter(|(_, waiting)| waiting.len() >= self.batch_max);
+        behind.map(|(shard, _)| *shard).collect()
     }
 
     /// Drives the work. Returns each time a batch is done, and stays pending while there is no
@@ -127,6 +129,9 @@ mod tests {
         assert!(tokio::time::timeout(timeout, quiet).await.is_err());
         assert_eq!(*done.lock(), [vec![0], vec![1, 2], vec![3]], "in order");
         assert_eq!(lanes.busy(), BTreeSet::from([ShardIndex(1)]));
+        lanes.add(ShardIndex(3), 0).unwrap();
+        lanes.add(ShardIndex(3), 1).unwrap();
+        assert!(!lanes.busy().contains(&ShardIndex(3)), "it keeps up");
         let added = (4..).take_while(|item| lanes.add(ShardIndex(1), *item).is_ok());
         assert_eq!(added.count(), WAITING_MAX - 3);
     }

@@ -11,7 +11,7 @@
 //!   events behind the orphans.
 //! - `replay` reads past events for a subscription.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
-//! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
+//! - `follow_ups` does the work that `apply` leaves for the leader, such as that of `wills`.
 
 mod absent_members;
 mod backlog_budget;
@@ -40,6 +40,7 @@ mod ref_expiry;
 mod replay;
 mod routes;
 mod stuck_homes;
+mod wills;
 
 pub use dispatch::Dispatch;
 pub use effects::{ShardEffects, end_subscribers};
