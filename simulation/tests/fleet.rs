@@ -3,6 +3,7 @@
 mod consumer;
 mod endings;
 mod habits;
+mod standing;
 mod ticks;
 mod wills;
 

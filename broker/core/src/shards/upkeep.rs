@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_shard::{SEEN_BUCKETS, log};
@@ -28,7 +28,12 @@ const SEEN_INTERVAL: Duration = Duration::from_secs(30);
 const SEEN_IN_SILENCE: i64 = 3;
 /// Maximum number of devices in one note.
 const SEEN_MAX: usize = 1000;
-/// Longest wait for the notes before a leader leaves.
+/// Devices in one step of a leader that leaves. The positions of the others wait for one step.
+const LEAVING_STEP_DEVICES: usize = 300;
+/// Time for these steps. The remaining devices are then noted at once. With the wait below, it must
+/// be less than the 2 s that another node waits for a transfer of the leadership.
+const LEAVING_STEPS_TIMEOUT: Duration = Duration::from_millis(700);
+/// Longest wait for the last notes before a leader leaves.
 const LAST_NOTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs for shard `index` until `stop` is set.
@@ -60,7 +65,7 @@ pub(crate) async fn run(
         }
         let devices = shard.admission.lock().pending_devices();
         let buckets = turns.take(runtime::now(), seen_interval(shard), devices);
-        note_seen(shard, buckets).await;
+        note_all(shard, buckets).await;
     }
 }
 
@@ -93,42 +98,72 @@ pub async fn store_suppressed_fixes(shards: &Arc<Shards>, name: &str) {
         return;
     };
     let (shards, index) = (Arc::clone(shards), shard.index);
+    let steps_until = runtime::now() + LEAVING_STEPS_TIMEOUT;
     let (done, is_done) = oneshot::channel::<()>();
     // A note that is taken must be submitted, even if the caller stops waiting.
     let _detached = runtime::spawn(async move {
         let shard = shards.get(index);
         // A second caller finds nothing to note, but must wait for the notes of the first one.
         let _turn = shard.last_notes.lock().await;
-        // The log applies commands in order, so the answer to a tick is that to the notes.
-        if note_seen(shard, 0..SEEN_BUCKETS).await
-            && let Err(refusal) = shard
-                .propose(log::command::Body::Tick(log::Tick::default()))
-                .await
-        {
-            tracing::debug!(shard = shard.name, %refusal, "Could not store the last suppressed fixes");
+        let has_noted = note_in_steps(shard, steps_until).await;
+        if note_all(shard, 0..SEEN_BUCKETS).await || has_noted {
+            notes_applied(shard).await;
         }
         drop(done);
     });
-    let _stored_or_late = runtime::timeout(LAST_NOTES_TIMEOUT, is_done).await;
+    let timeout = LEAVING_STEPS_TIMEOUT + LAST_NOTES_TIMEOUT;
+    let _stored_or_late = runtime::timeout(timeout, is_done).await;
+}
+
+/// Notes devices while they are more than one step takes, and waits for each step. Returns whether
+/// it has noted any.
+async fn note_in_steps(shard: &Shard, until: Instant) -> bool {
+    let mut has_noted = false;
+    while runtime::now() < until && shard.admission.lock().pending_devices() > LEAVING_STEP_DEVICES
+    {
+        has_noted |= note(shard, 0..SEEN_BUCKETS, LEAVING_STEP_DEVICES).await;
+        let left = until.saturating_duration_since(runtime::now());
+        if runtime::timeout(left, notes_applied(shard)).await != Ok(true) {
+            break;
+        }
+    }
+    has_noted
+}
+
+/// Waits for the notes so far. The log applies commands in order, so the answer to a tick is that
+/// to the notes.
+async fn notes_applied(shard: &Shard) -> bool {
+    let tick = log::command::Body::Tick(log::Tick::default());
+    let applied = shard.propose(tick).await;
+    if let Err(refusal) = &applied {
+        tracing::debug!(shard = shard.name, %refusal, "Could not store the last suppressed fixes");
+    }
+    applied.is_ok()
 }
 
 /// Returns whether there was anything to note.
-async fn note_seen(shard: &Shard, buckets: Range<usize>) -> bool {
+async fn note_all(shard: &Shard, buckets: Range<usize>) -> bool {
     let mut has_noted = false;
-    loop {
-        let Some(seen) = shard.admission.lock().take_seen(buckets.clone(), SEEN_MAX) else {
-            return has_noted;
-        };
+    while note(shard, buckets.clone(), SEEN_MAX).await {
         has_noted = true;
-        let devices = seen.devices.iter();
-        let waiter = Waiter::Seen(devices.map(|device| device.device.clone()).collect());
-        let command = log::command::Body::LastSeen(seen);
-        shard
-            .submit_with(Box::new(Proposal {
-                command,
-                connection: None,
-                waiter,
-            }))
-            .await;
     }
+    has_noted
+}
+
+/// Submits one note. Returns whether there was anything to note.
+async fn note(shard: &Shard, buckets: Range<usize>, devices_max: usize) -> bool {
+    let Some(seen) = shard.admission.lock().take_seen(buckets, devices_max) else {
+        return false;
+    };
+    let devices = seen.devices.iter();
+    let waiter = Waiter::Seen(devices.map(|device| device.device.clone()).collect());
+    let command = log::command::Body::LastSeen(seen);
+    shard
+        .submit_with(Box::new(Proposal {
+            command,
+            connection: None,
+            waiter,
+        }))
+        .await;
+    true
 }
