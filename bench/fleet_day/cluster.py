@@ -28,6 +28,10 @@ bind = "127.0.0.1:{tls}"
 cert = "{folder}/broker.pem"
 key = "{folder}/broker.key"
 {client_ca}
+[listeners.http_ingest]
+bind = "127.0.0.1:{https}"
+cert = "{folder}/broker.pem"
+key = "{folder}/broker.key"
 [auth]
 {auth}
 [sharding]
@@ -70,6 +74,8 @@ class Cluster:
     servers: brokers.Servers
     is_meridian: bool
     commands: list[tuple[list[str], dict[str, str]]] = dataclasses.field(default_factory=list)
+    # The listeners for devices that send requests.
+    https_ports: list[int] = dataclasses.field(default_factory=list)
     # CPU time of processes that have ended.
     ended_cpu_s: float = 0
     # The alerts `deviceOffline` that they have raised.
@@ -190,10 +196,11 @@ def fences() -> object:
 def meridian(program: pathlib.Path, nodes: int, login: str, clients: list[str], settings: str,
              light_node: int | None) -> Iterator[Cluster]:
     """`settings`: further sections of the file of each node."""
-    ports = free_ports(4 * nodes)
-    seeds = [f"127.0.0.1:{port}" for port in ports[3 * nodes:]]
+    ports = free_ports(5 * nodes)
+    seeds = [f"127.0.0.1:{port}" for port in ports[3 * nodes:4 * nodes]]
     with brokers.servers(ports[:nodes], ports[nodes:2 * nodes]) as servers:
         cluster, folder = Cluster(servers, is_meridian=True), servers.folder
+        cluster.https_ports = ports[4 * nodes:]
         write_certificates(folder)
         auth, client_ca = "allow_anonymous = true", ""
         if login == "password":
@@ -205,7 +212,7 @@ def meridian(program: pathlib.Path, nodes: int, login: str, clients: list[str], 
         for node in range(nodes):
             text = NODE.format(id=node + 1, folder=folder, tls=ports[node], auth=auth,
                                http=ports[nodes + node], port=ports[2 * nodes + node],
-                               client_ca=client_ca,
+                               client_ca=client_ca, https=cluster.https_ports[node],
                                regions=json.dumps([f"r{number}" for number in range(REGIONS)]))
             if node == light_node:
                 text = text.replace("[node]", '[node]\ncopies = "sessions"')

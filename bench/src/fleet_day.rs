@@ -4,6 +4,7 @@
 //! there, and prints the [figures](tally::Tally) since its last report as one line of JSON.
 
 mod consumer;
+mod http_tracker;
 mod plan;
 mod route;
 mod tally;
@@ -16,9 +17,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use mqttbytes::v4::Connect;
+use mqttbytes::QoS;
+use mqttbytes::v4::{Connect, LastWill};
 use plan::Plan;
 use tally::Tally;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 use crate::client::Client;
@@ -67,6 +70,22 @@ pub(crate) struct FleetOptions {
     /// Percent of the devices that stand, and send their place all the same. `--record` lacks them.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..100))]
     standing: u32,
+    /// Each connection of devices has a retained will, on `status/REGION/CLIENT`.
+    #[arg(long)]
+    wills: bool,
+    /// QoS of the positions. At QoS 2, the PUBREC counts as the acknowledgement, and no PUBREL is
+    /// sent again.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
+    qos: u8,
+    /// After each CONNECT, a device retains its settings, subscribes, and so receives them.
+    #[arg(long)]
+    greeting: bool,
+    /// Percent of the connections that send requests to `--http-brokers` instead.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=100))]
+    http: u32,
+    /// Addresses of the listeners for devices with HTTPS, separated by commas.
+    #[arg(long, value_delimiter = ',')]
+    http_brokers: Vec<SocketAddr>,
     /// Seconds over which the devices first connect.
     #[arg(long, default_value_t = 10)]
     ramp_seconds: u64,
@@ -100,26 +119,46 @@ impl Fleet {
         device % 100 < self.options.standing
     }
 
-    /// Opens the persistent session of a client. `number` selects its own address on loopback,
-    /// because one address has too few ports for a fleet.
+    /// Waits until the connection `number` has its turn in the morning.
+    async fn wait_for_turn(&self, number: u32) {
+        let share = f64::from(number - self.options.first) / f64::from(self.options.devices);
+        tokio::time::sleep(Duration::from_secs(self.options.ramp_seconds).mul_f64(share)).await;
+    }
+
+    /// Opens the persistent session of a client.
     async fn connect(&self, name: &str, number: u32, broker: SocketAddr) -> io::Result<Client> {
         let mut connect = Connect::new(name);
         connect.clean_session = false;
+        if self.options.wills && self.options.consume.is_empty() {
+            let topic = format!("status/r{}/{name}", number % route::REGIONS);
+            connect.last_will = Some(LastWill::new(topic, "offline", QoS::AtLeastOnce, true));
+        }
         if let Some(password) = &self.options.password {
             connect.set_login(name, password);
         }
-        let socket = tokio::net::TcpSocket::new_v4()?;
-        socket.bind(([127, 0, 1, 1 + (number % 200) as u8], 0).into())?;
         let connected = async {
-            let stream = socket.connect(broker).await?;
+            let stream = dial(number, broker).await?;
             Client::connect_over(stream, Some(&self.tls), connect).await
         };
         tokio::time::timeout(CONNECT_TIMEOUT, connected).await?
     }
 }
 
+/// `number` selects the client's own address on loopback, because one address has too few ports
+/// for a fleet.
+async fn dial(number: u32, broker: SocketAddr) -> io::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 1, 1 + (number % 200) as u8], 0).into())?;
+    socket.connect(broker).await
+}
+
 /// Runs the clients until the standard input ends.
 pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
+    if options.http > 0 && (options.http_brokers.is_empty() || options.sharing > 1) {
+        return Err(io::Error::other(
+            "--http needs --http-brokers, and no --sharing",
+        ));
+    }
     let fleet = Arc::new(Fleet {
         tls: Tls::of_fleet(&options.tls_ca, options.certificate.as_deref())?
             .with_delay(Duration::from_millis(options.handshake_ms)),
@@ -127,10 +166,14 @@ pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
         options: options.clone(),
     });
     let (orders, plan) = watch::channel(Plan::new(Duration::from_millis(options.interval_ms)));
+    // An order wakes its trackers, which takes long. So an outage leaves the others alone.
+    let (other_orders, other_plan) = watch::channel(*plan.borrow());
     let reader = std::thread::spawn(move || -> io::Result<()> {
         for line in io::stdin().lock().lines() {
             let next = orders.borrow().follow(&line?)?;
             orders.send_replace(next);
+            let next = next.without_outage();
+            other_orders.send_if_modified(|known| std::mem::replace(known, next) != next);
         }
         Ok(())
     });
@@ -138,7 +181,15 @@ pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
     builder.enable_all().build()?.block_on(async {
         let interval = if options.consume.is_empty() {
             for number in options.first..options.first + options.devices {
-                tokio::spawn(tracker::run(Arc::clone(&fleet), number, plan.clone()));
+                let plan = match Plan::is_in_outage_area(number) {
+                    true => &plan,
+                    false => &other_plan,
+                };
+                let (fleet, plan) = (Arc::clone(&fleet), plan.clone());
+                match number % 100 + options.http >= 100 {
+                    true => tokio::spawn(http_tracker::run(fleet, number, plan)),
+                    false => tokio::spawn(tracker::run(fleet, number, plan)),
+                };
             }
             DEVICES_REPORT_INTERVAL
         } else {

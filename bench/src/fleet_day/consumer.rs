@@ -1,4 +1,4 @@
-//! The consumer of the fleet: persistent sessions that read positions and alerts at QoS 1.
+//! The consumer of the fleet: persistent sessions that read positions, alerts and wills at QoS 1.
 
 use std::io;
 use std::sync::Arc;
@@ -77,6 +77,10 @@ async fn consume(fleet: &Fleet, mut client: Client) -> io::Result<()> {
 }
 
 fn record(fleet: &Fleet, publish: &Publish) -> io::Result<()> {
+    if publish.topic.starts_with("status/") {
+        fleet.tally.count("will");
+        return Ok(());
+    }
     let mut levels = publish.topic.split('/').skip(2);
     let device = levels.next().and_then(|name| name.strip_prefix("dev-"));
     let device = device.and_then(|number| number.parse().ok());

@@ -47,8 +47,17 @@ impl Plan {
         Ok(self)
     }
 
+    pub(super) fn without_outage(mut self) -> Self {
+        self.has_outage = false;
+        self
+    }
+
+    pub(super) fn is_in_outage_area(device: u32) -> bool {
+        device.is_multiple_of(5)
+    }
+
     pub(super) fn has_network(&self, device: u32) -> bool {
-        !self.has_outage || !device.is_multiple_of(5)
+        !self.has_outage || !Plan::is_in_outage_area(device)
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use mqttbytes::QoS;
-use mqttbytes::v4::{Packet, Publish, SubscribeReasonCode};
+use mqttbytes::v4::{Packet, PubAck, PubRel, Publish, SubscribeReasonCode};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -21,8 +21,10 @@ use crate::client::Client;
 /// Positions that a tracker sends before it waits for a PUBACK.
 const INFLIGHT_MAX: usize = 20;
 /// Range of the pause before the next attempt to connect, milliseconds.
-const RECONNECT_DELAY_MS: std::ops::Range<u64> = 1000..10_000;
-/// A tracker gets nothing but acknowledgements.
+pub(super) const RECONNECT_DELAY_MS: std::ops::Range<u64> = 1000..10_000;
+/// No position has this packet identifier.
+const GREETING_ID: u16 = u16::MAX - 1;
+/// A tracker gets little but acknowledgements.
 const READ_BYTES: usize = 64;
 
 struct StoredPosition {
@@ -56,8 +58,7 @@ struct Tracker {
 pub(super) async fn run(fleet: Arc<Fleet>, number: u32, plan: watch::Receiver<Plan>) {
     let mut random = Rng::with_seed(u64::from(number));
     let (options, interval) = (&fleet.options, plan.borrow().interval);
-    let share = f64::from(number - options.first) / f64::from(options.devices);
-    sleep(Duration::from_secs(options.ramp_seconds).mul_f64(share)).await;
+    fleet.wait_for_turn(number).await;
     let mut broker = options.brokers[(number / REGIONS) as usize % options.brokers.len()];
     let devices = number * options.sharing..(number + 1) * options.sharing;
     let mut tracker = Tracker {
@@ -98,11 +99,30 @@ pub(super) async fn run(fleet: Arc<Fleet>, number: u32, plan: watch::Receiver<Pl
     }
 }
 
+fn answer_to(packet: &Packet) -> Option<Packet> {
+    match packet {
+        Packet::Publish(publish) => Some(Packet::PubAck(PubAck::new(publish.pkid))),
+        Packet::PubRec(received) => Some(Packet::PubRel(PubRel::new(received.pkid))),
+        _ => None,
+    }
+}
+
 impl Tracker {
     /// Sends positions until the tracker has no network. An error: the broker ended the connection.
     async fn serve(&mut self, mut client: Client, name: &str) -> io::Result<()> {
         let (region, connected) = (self.number % REGIONS, Instant::now());
-        if !self.is_subscribed || !client.has_session() {
+        let greets = self.fleet.options.greeting;
+        let qos = match self.fleet.options.qos {
+            2 => QoS::ExactlyOnce,
+            _ => QoS::AtLeastOnce,
+        };
+        if greets {
+            let topic = format!("cmd/r{region}/{name}/settings");
+            let mut settings = Publish::new(topic, QoS::AtLeastOnce, "{}");
+            (settings.pkid, settings.retain) = (GREETING_ID, true);
+            client.publish(&settings)?;
+        }
+        if greets || !self.is_subscribed || !client.has_session() {
             client.request_subscription(&format!("cmd/r{region}/{name}/#"), QoS::AtLeastOnce)?;
         }
         let mut inflight = 0;
@@ -111,7 +131,7 @@ impl Tracker {
             for position in self.stored.iter_mut().take(INFLIGHT_MAX).skip(inflight) {
                 let device = position.device;
                 let topic = format!("gps/r{}/dev-{device}/position", device % REGIONS);
-                let mut publish = Publish::new(topic, QoS::AtLeastOnce, position.payload.clone());
+                let mut publish = Publish::new(topic, qos, position.payload.clone());
                 publish.pkid = position.id;
                 publish.dup = std::mem::replace(&mut position.was_sent, true);
                 client.publish(&publish)?;
@@ -125,6 +145,9 @@ impl Tracker {
                 changed = self.plan.changed() => if changed.is_err() { break },
             }
             while let Some(packet) = client.next()? {
+                if let Some(answer) = answer_to(&packet) {
+                    client.acknowledge(&answer)?;
+                }
                 inflight -= usize::from(self.receive(&packet, connected)?);
             }
         }
@@ -163,7 +186,13 @@ impl Tracker {
     /// Handles a packet of the broker. Returns whether it acknowledges a position.
     fn receive(&mut self, packet: &Packet, connected: Instant) -> io::Result<bool> {
         let stored = match packet {
+            Packet::PubAck(PubAck { pkid: GREETING_ID })
+            | Packet::Publish(_)
+            | Packet::PubComp(_) => {
+                return Ok(false);
+            }
             Packet::PubAck(ack) => self.stored.iter().position(|one| one.id == ack.pkid),
+            Packet::PubRec(ack) => self.stored.iter().position(|one| one.id == ack.pkid),
             Packet::SubAck(ack) if !ack.return_codes.contains(&SubscribeReasonCode::Failure) => {
                 self.is_subscribed = true;
                 return Ok(false);
