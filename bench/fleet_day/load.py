@@ -141,6 +141,8 @@ def running(command: list[str], cluster: Cluster, connections: int,
     load = Load(servers.folder / "received")
     addresses = [f"127.0.0.1:{port}" for port in servers.ports]
     command = [*servers.pinned(1), *command, "--tls-ca", str(servers.folder / "broker.pem")]
+    for port in cluster.https_ports:
+        command += ["--http-brokers", f"127.0.0.1:{port}"]
     try:
         if consumer:
             in_turn = addresses[consumer.node:] + addresses[:consumer.node]
@@ -149,8 +151,6 @@ def running(command: list[str], cluster: Cluster, connections: int,
             # A position from before the subscription would count as missing.
             load.wait_for_subscriptions(len(consumer.names()) * len(consumer.filters))
         command += ["--brokers", ",".join(addresses)]
-        for port in cluster.https_ports:
-            command += ["--http-brokers", f"127.0.0.1:{port}"]
         processes = -(-connections // CONNECTIONS_MAX)
         for number in range(processes):
             first, end = (at * connections // processes for at in (number, number + 1))
