@@ -142,9 +142,16 @@ export class MapController {
     this.put('places', NOTHING);
     const archive = archiveOf(tiles.url);
     void this.ready.then(async () => {
-      this.streetLayers = archive
-        ? await (await import('./streets')).addStreetsFile(this.map, archive)
-        : addTileServer(this.map, tiles.url);
+      if (archive) {
+        const streets = await import('./streets').catch((error: unknown) => {
+          console.warn('Could not load the code for the streets: the node may be down.', error);
+          this.hasTiles = false;
+        });
+        if (!streets) return;
+        this.streetLayers = await streets.addStreetsFile(this.map, archive);
+      } else {
+        this.streetLayers = addTileServer(this.map, tiles.url);
+      }
       this.drawStreets();
     });
   }
