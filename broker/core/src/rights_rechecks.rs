@@ -3,7 +3,7 @@
 //! `accounts, files ─► **rights rechecks** ─► connections`.
 //!
 //! A connection checks its rights before it handles any packet or message, so a change is in force
-//! without this. The waking ends the connections and subscriptions that nobody uses at the moment.
+//! without this. The waking ends the connections and subscriptions of clients that are idle.
 //! It is spread over time, because all connections together would delay the positions for a second.
 
 use std::sync::Arc;
