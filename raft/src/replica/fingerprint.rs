@@ -26,9 +26,6 @@ const KEPT: usize = 8;
 const AT_A_TIME: usize = 2;
 /// Each section is read once in so many comparisons: once a week, at four comparisons a day.
 const TURNS: u64 = 28;
-/// Added to the nice value of the thread, which may read for minutes, on all replicas at once. It
-/// then gets a tenth of a core that another thread wants.
-const NICE_INCREMENT: i32 = 10;
 
 /// Fingerprint of a replica's state at one log index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -158,7 +155,7 @@ fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> io::Result<Fing
     let moment = &store.moment_of(&store.collected.of(group))?;
     fixed();
     // Not earlier, because the group has waited until now.
-    if let Err(error) = priority::lower_for_this_thread(NICE_INCREMENT) {
+    if let Err(error) = priority::lower_for_this_thread(priority::BACKGROUND_NICE_INCREMENT) {
         tracing::warn!(group, %error, "Could not lower the priority of a comparison; it may delay PUBACKs");
     }
     let mut hash = Sha256::new();

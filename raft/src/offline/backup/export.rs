@@ -1,7 +1,8 @@
 //! Writes the states of a running node as files in the format of snapshots.
 //!
 //! An output is flushed after each chunk. Chunks without changes are equal in the next export,
-//! wherever they begin there. All functions block.
+//! wherever they begin there. All functions block. Each file is read and written by a thread
+//! with a low priority. The moment is fixed by the caller's thread, because readers wait for that.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,6 +11,7 @@ use meridian_proto::raft::v1;
 use rocksdb::Snapshot;
 
 use crate::Section;
+use crate::priority::in_background;
 use crate::replica::snapshot::{self, Encoder, StatePart};
 use crate::storage::Storage;
 
@@ -18,7 +20,7 @@ use crate::storage::Storage;
 ///
 /// # Errors
 /// An output fails, or a group has no complete state at the moment.
-pub fn export<W: Write>(
+pub fn export<W: Write + Send>(
     storage: &Storage,
     groups: &[String],
     mut open: impl FnMut(&str) -> io::Result<W>,
@@ -53,7 +55,11 @@ impl<'a> StoreMoment<'a> {
     ///
     /// # Errors
     /// The output fails, or the group has no complete state.
-    pub fn write_state(&self, group: &str, out: impl Write) -> io::Result<Option<v1::LogId>> {
+    pub fn write_state(
+        &self,
+        group: &str,
+        out: impl Write + Send,
+    ) -> io::Result<Option<v1::LogId>> {
         let applied = self.applied(group)?;
         self.write(group, StatePart::WithoutSections, &applied, out)?;
         Ok(applied.last)
@@ -71,7 +77,12 @@ impl<'a> StoreMoment<'a> {
     ///
     /// # Errors
     /// The output fails, or the section is not whole.
-    pub fn write_section(&self, group: &str, prefix: &[u8], out: impl Write) -> io::Result<()> {
+    pub fn write_section(
+        &self,
+        group: &str,
+        prefix: &[u8],
+        out: impl Write + Send,
+    ) -> io::Result<()> {
         // The header names no real entry, so that equal rows are equal files.
         let header = v1::Applied {
             last: Some(v1::LogId::default()),
@@ -91,6 +102,16 @@ impl<'a> StoreMoment<'a> {
     }
 
     fn write(
+        &self,
+        group: &str,
+        part: StatePart<'_>,
+        header: &v1::Applied,
+        out: impl Write + Send,
+    ) -> io::Result<()> {
+        in_background(|| self.encode(group, part, header, out))
+    }
+
+    fn encode(
         &self,
         group: &str,
         part: StatePart<'_>,
