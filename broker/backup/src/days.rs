@@ -69,7 +69,7 @@ pub(crate) fn send_groups(
     let Some(known) = known else {
         return meridian_raft::export(storage, groups, begin);
     };
-    let (moment, mut last_entries) = (StoreMoment::now(storage)?, BTreeMap::new());
+    let (moment, mut last_entries) = (StoreMoment::now(storage, groups)?, BTreeMap::new());
     for group in groups {
         let last = moment.write_state(group, begin(group)?)?;
         last_entries.extend(last.map(|last| (group.clone(), last)));

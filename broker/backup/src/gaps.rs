@@ -53,7 +53,8 @@ impl Manifest {
     /// The store cannot be read or written.
     pub fn mark_lacking_days(&self, restoration: &Restoration) -> io::Result<()> {
         for day in &self.gaps.days {
-            for section in StoreMoment::now(restoration.storage())?.sections(&day.shard)? {
+            let groups = std::slice::from_ref(&day.shard);
+            for section in StoreMoment::now(restoration.storage(), groups)?.sections(&day.shard)? {
                 if day_of_section(&section.prefix) == Some(day.day) {
                     restoration.amend(&day.shard, |_, writes| {
                         writes.put_section(&section.prefix, !section.version, section.bytes);

@@ -270,19 +270,32 @@ impl Database {
 
     /// A snapshot of the store that has the states of all groups as they were at one moment.
     pub(crate) fn moment(&self) -> io::Result<Snapshot<'_>> {
-        Ok(self.common_moment(RowWrite::Now)?.0)
+        Ok(self.common_moment(&self.collected.all(), RowWrite::Now)?.0)
+    }
+
+    /// The same for the groups with these names. Other groups keep their deferred rows, and must
+    /// not be read from the snapshot.
+    pub(crate) fn moment_of_groups(&self, names: &[String]) -> io::Result<Snapshot<'_>> {
+        let prefixes = Vec::from_iter(names.iter().map(|name| prefix(name)));
+        let mut groups = self.collected.all();
+        groups.retain(|group| prefixes.contains(&group.prefix));
+        Ok(self.common_moment(&groups, RowWrite::Now)?.0)
     }
 
     /// The applied indexes of all groups at one moment: a snapshot of the store, and the deferred
     /// records that replace those in it.
     pub(crate) fn applied_moment(&self) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
-        self.common_moment(RowWrite::Later)
+        self.common_moment(&self.collected.all(), RowWrite::Later)
     }
 
-    fn common_moment(&self, rows: RowWrite) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
+    /// `groups` must be in the order in which they are locked.
+    fn common_moment(
+        &self,
+        groups: &[Arc<GroupChanges>],
+        rows: RowWrite,
+    ) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
         // Readers of all groups wait for the second round, so most is written before.
-        self.write_all(rows)?;
-        let groups = self.collected.all();
+        (groups.iter()).try_for_each(|group| self.take_turn(group, rows).map(drop))?;
         let mut turns: Vec<_> = groups.iter().map(|group| group.lock_turn()).collect();
         let mut waiting: Vec<_> = groups.iter().map(|group| group.waiting.lock()).collect();
         waiting.iter().try_for_each(|waiting| waiting.check())?;

@@ -342,6 +342,18 @@ fn readers_and_the_flushes_of_other_groups_leave_the_rows_deferred() {
 }
 
 #[test]
+fn a_moment_writes_the_deferred_rows_of_its_own_groups_only() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open_deferring(&folder);
+    apply_fix(&storage, 0, b"van", b"state");
+    for (group, rows) in [("other", 0), ("g", 2)] {
+        let names = [group.to_owned()];
+        let _moment = storage.inner.moment_of_groups(&names).expect("written");
+        assert_eq!(rows_in(&storage, Family::State), rows, "{group}");
+    }
+}
+
+#[test]
 fn no_row_is_deferred_while_the_release_before_can_open_the_store() {
     let folder = tempfile::tempdir().expect("a folder");
     let storage = open(&folder);

@@ -25,7 +25,7 @@ pub fn export<W: Write + Send>(
     groups: &[String],
     mut open: impl FnMut(&str) -> io::Result<W>,
 ) -> io::Result<BTreeMap<String, v1::LogId>> {
-    let moment = StoreMoment::now(storage)?;
+    let moment = StoreMoment::now(storage, groups)?;
     let mut last_entries = BTreeMap::new();
     for group in groups {
         let applied = moment.applied(group)?;
@@ -35,19 +35,19 @@ pub fn export<W: Write + Send>(
     Ok(last_entries)
 }
 
-/// The states of all groups at one moment, for an export that leaves out known sections.
+/// The states of some groups at one moment, for an export that leaves out known sections.
 pub struct StoreMoment<'a> {
     storage: &'a Storage,
     moment: Snapshot<'a>,
 }
 
 impl<'a> StoreMoment<'a> {
-    /// Fixes the moment.
+    /// Fixes the moment of `groups`. No other group may be read from it.
     ///
     /// # Errors
     /// The store cannot be written.
-    pub fn now(storage: &'a Storage) -> io::Result<Self> {
-        let moment = storage.inner.moment()?;
+    pub fn now(storage: &'a Storage, groups: &[String]) -> io::Result<Self> {
+        let moment = storage.inner.moment_of_groups(groups)?;
         Ok(StoreMoment { storage, moment })
     }
 
