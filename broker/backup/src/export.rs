@@ -16,7 +16,7 @@ use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
-use meridian_raft::Storage;
+use meridian_raft::{Storage, StoreMoment};
 use meridian_shard::{META_GROUP, fences_revision, label_of};
 use tokio::sync::mpsc;
 
@@ -91,6 +91,10 @@ pub async fn export(
 ) -> Result<mpsc::Receiver<Bytes>, ExportError> {
     let storage = node.cluster.groups.backend.storage().cloned();
     let storage = storage.ok_or(ExportError::NoStore)?;
+    // Before any node fixes its moment, because the moments must be close to each other. After a
+    // failure, the moment of this node fails with the same error.
+    let written = storage.clone();
+    let _failed = runtime::blocking(move || StoreMoment::prepare(&written)).await;
     if let Some(region) = moving_region(node) {
         return Err(ExportError::Moving { region });
     }

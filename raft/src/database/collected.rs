@@ -257,6 +257,11 @@ impl Database {
         self.write_all(RowWrite::Now)
     }
 
+    /// The same with pauses, while no other thread waits.
+    pub(crate) fn write_all_paced(&self) -> io::Result<()> {
+        self.write_all(RowWrite::PacedNow)
+    }
+
     /// The same, except for the rows that other groups than `group` defer.
     pub(crate) fn write_for_flush_of(&self, group: &GroupChanges) -> io::Result<()> {
         drop(self.take_turn(group, RowWrite::PacedNow)?);

@@ -42,6 +42,15 @@ pub struct StoreMoment<'a> {
 }
 
 impl<'a> StoreMoment<'a> {
+    /// Writes the deferred rows of all groups with pauses. A moment that follows soon then has few
+    /// rows to write at full speed.
+    ///
+    /// # Errors
+    /// The store cannot be written.
+    pub fn prepare(storage: &Storage) -> io::Result<()> {
+        storage.inner.write_all_paced()
+    }
+
     /// Fixes the moment of `groups`. No other group may be read from it.
     ///
     /// # Errors
