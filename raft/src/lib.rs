@@ -44,7 +44,7 @@ pub use database::succession::{Lineage, Successor};
 pub use database::{OpenError, all_closed};
 pub use exit::exit_at_once;
 pub use group::{AnyGroup, DropError, Group, GroupOptions, OpenGroupError, generation_of};
-pub use long_work::{in_place, long_copy, long_work};
+pub use long_work::{background_work, in_place, long_copy, long_work};
 pub use offline::backup::{ExportRows, LogReplay, Restoration, StoreMoment, export};
 pub use offline::recovery::{StoppedGroup, lacking_groups, recover_as_only_member, stopped_groups};
 pub use offline::stored_states::{StoredStates, is_of_release_0_1, stored_version};

@@ -5,6 +5,8 @@
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::priority::in_background;
+
 /// From this size on, reading or applying data may take milliseconds. That is far more than it
 /// costs to move the other tasks to another thread.
 const LONG_BYTES: usize = 64 << 10;
@@ -27,6 +29,16 @@ pub fn long_copy<T>(bytes: usize, copy: impl FnOnce() -> T) -> T {
         copy()
     } else {
         in_place(copy)
+    }
+}
+
+/// Like [`long_work`], for work that no client waits for: many bytes get a thread with a low
+/// priority. Neither the caller nor `work` may hold a lock that clients wait for.
+pub fn background_work<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> T {
+    if bytes < LONG_BYTES {
+        work()
+    } else {
+        in_place(|| in_background(work))
     }
 }
 

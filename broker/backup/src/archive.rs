@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use meridian_base::runtime;
-use meridian_raft::{ExportCheck, ExportRows, Restoration, long_work};
+use meridian_raft::{ExportCheck, ExportRows, Restoration, background_work, long_work};
 use meridian_shard::META_GROUP;
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
@@ -79,6 +79,15 @@ pub(crate) enum Deletion {
     Done,
     /// The server keeps the object, as a bucket with Object Lock does for a while. With its words.
     Refused(String),
+}
+
+/// Why the chunks of a file are read.
+#[derive(Debug, Clone, Copy)]
+enum ReadReason {
+    /// Clients may be waiting for the data.
+    Restoration,
+    /// The work gives way to clients.
+    Verification,
 }
 
 /// The complete backups, by their names.
@@ -335,24 +344,30 @@ impl Archive {
         content: Vec<u8>,
     ) -> Result<(), ArchiveError> {
         let archive = Arc::clone(&self);
-        let sealed = tokio::task::spawn_blocking(move || archive.cipher.seal(content)).await;
+        let seal = move || background_work(content.len(), || archive.cipher.seal(content));
+        let sealed = tokio::task::spawn_blocking(seal).await;
         let sealed = Bytes::from(sealed??);
         let folder = self.folder.within(CHUNKS).within(&chunk.of);
         self.put(&folder, &chunk.name, sealed).await
     }
 
     /// Reads a chunk, and checks that it has not changed.
-    async fn read(&self, chunk: &Chunk) -> Result<Vec<u8>, CopyError> {
+    async fn read(&self, chunk: &Chunk, reason: ReadReason) -> Result<Vec<u8>, CopyError> {
         let folder = self.folder.within(CHUNKS).within(&chunk.of);
         let place = format!("{}/{}", folder.place(), chunk.name);
         let Some(stored) = self.repeat(|| folder.get(&chunk.name)).await? else {
             return Err(ArchiveDamage::Missing { place }.into());
         };
-        // A node serves clients meanwhile.
-        let content = long_work(stored.len(), || {
+        let bytes = stored.len();
+        let open = || {
             let content = self.cipher.open(stored.into());
             content.filter(|content| self.cipher.name(content) == chunk.name)
-        });
+        };
+        // A node serves clients meanwhile.
+        let content = match reason {
+            ReadReason::Restoration => long_work(bytes, open),
+            ReadReason::Verification => background_work(bytes, open),
+        };
         let content = content.ok_or(ArchiveDamage::Chunk { place })?;
         self.bytes_read.fetch_add(chunk.bytes, Ordering::Relaxed);
         Ok(content)
@@ -369,8 +384,13 @@ impl Archive {
     }
 
     /// The chunks of a file, in their order.
-    fn contents(&self, file: &StoredFile) -> impl Stream<Item = Result<Vec<u8>, CopyError>> {
-        let reads: Vec<_> = file.chunks.iter().map(|chunk| self.read(chunk)).collect();
+    fn contents(
+        &self,
+        file: &StoredFile,
+        reason: ReadReason,
+    ) -> impl Stream<Item = Result<Vec<u8>, CopyError>> {
+        let chunks = file.chunks.iter();
+        let reads: Vec<_> = chunks.map(|chunk| self.read(chunk, reason)).collect();
         stream::iter(reads).buffered(READ_AHEAD)
     }
 
@@ -383,7 +403,7 @@ impl Archive {
         file: &StoredFile,
         out: &mut (dyn Write + Send),
     ) -> Result<(), CopyError> {
-        let mut contents = std::pin::pin!(self.contents(file));
+        let mut contents = std::pin::pin!(self.contents(file, ReadReason::Restoration));
         while let Some(content) = contents.next().await {
             out.write_all(&content?).map_err(CopyError::Output)?;
         }
@@ -448,7 +468,7 @@ impl Archive {
     ) -> Vec<String> {
         let mut damaged = Vec::new();
         let (mut check, mut rows) = (ExportCheck::default(), ExportRows::default());
-        let mut contents = std::pin::pin!(self.contents(file));
+        let mut contents = std::pin::pin!(self.contents(file, ReadReason::Verification));
         while let Some(content) = contents.next().await {
             match content {
                 Ok(content) => {

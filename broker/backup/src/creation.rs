@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
-use meridian_raft::ExportCheck;
+use meridian_raft::{ExportCheck, background_work};
 use tokio::task::JoinSet;
 
 use crate::ancestry::Backup;
@@ -290,7 +290,10 @@ impl Chunks {
     async fn add(&mut self, content: Vec<u8>) -> Result<Chunk, ArchiveError> {
         let archive = Arc::clone(&self.archive);
         // Takes milliseconds, which clients of a node would notice.
-        let named = tokio::task::spawn_blocking(move || (archive.cipher.name(&content), content));
+        let named = tokio::task::spawn_blocking(move || {
+            let name = background_work(content.len(), || archive.cipher.name(&content));
+            (name, content)
+        });
         let (name, content) = named.await?;
         if let Some(known) = self.known.get(&name) {
             return Ok(known.clone());
