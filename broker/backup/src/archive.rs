@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use meridian_base::runtime;
-use meridian_raft::{ExportCheck, ExportRows, Restoration, background_work, long_work};
+use meridian_raft::{ExportCheck, ExportRows, Restoration, background_work, in_place, long_work};
 use meridian_shard::META_GROUP;
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
@@ -194,7 +194,8 @@ impl Archive {
             place: backup.place().to_owned(),
             source,
         };
-        Ok(Some(Manifest::parse(&text, &self.cipher).map_err(named)))
+        let parsed = long_work(text.len(), || Manifest::parse(&text, &self.cipher));
+        Ok(Some(parsed.map_err(named)))
     }
 
     /// Finds a backup that can be read with the key of this archive, by default the newest one.
@@ -252,9 +253,7 @@ impl Archive {
         manifest: &Manifest,
     ) -> Result<(), ArchiveError> {
         let backup = self.folder.within(name);
-        let text = manifest
-            .to_bytes(&self.cipher)
-            .map_err(ArchiveError::Encoding)?;
+        let text = in_place(|| manifest.to_bytes(&self.cipher)).map_err(ArchiveError::Encoding)?;
         self.put(&backup, manifest::NAME, text).await
     }
 

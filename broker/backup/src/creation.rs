@@ -12,7 +12,8 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
-use meridian_raft::{ExportCheck, background_work};
+use meridian_raft::{ExportCheck, background_work, in_place};
+use meridian_sinks::objects::StoredObject;
 use tokio::task::JoinSet;
 
 use crate::ancestry::Backup;
@@ -114,15 +115,15 @@ impl Creation {
             backups,
         };
         if !is_full {
-            creation.find_known().await?;
+            let stored = creation.archive.stored_chunks().await?;
+            in_place(|| creation.find_known(&stored));
         }
         Ok(creation)
     }
 
     /// Finds the chunks of the newest backup, and those of interrupted ones.
-    async fn find_known(&mut self) -> Result<(), ArchiveError> {
+    fn find_known(&mut self, stored: &[StoredObject]) {
         let backups = &self.backups;
-        let stored = self.archive.stored_chunks().await?;
         let cipher = &self.archive.cipher;
         let complete: HashSet<&str> = backups.iter().map(|(name, _)| name.as_str()).collect();
         let recent_s = wall_ms() / 1000 - RESUMED_MAX_S;
@@ -144,10 +145,10 @@ impl Creation {
             .map(|object| (object.name.as_str(), object.bytes))
             .collect();
         let Some((name, manifest)) = newest(backups) else {
-            return Ok(());
+            return;
         };
         if manifest.key.as_deref() != cipher.key_id() {
-            return Ok(());
+            return;
         }
         // A chunk that is missing or cut off is stored again.
         let is_stored =
@@ -163,7 +164,6 @@ impl Creation {
             }
         }
         self.base = Some(name.clone());
-        Ok(())
     }
 
     /// The days that the node need not send.

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::try_join_all;
+use meridian_raft::in_place;
 
 use crate::ancestry::Backup;
 use crate::archive::{Archive, Deletion, LOG, Listed};
@@ -139,7 +140,7 @@ pub async fn prune(
         if is_due && pruned.count(archive.delete(name).await?, 0) {
             pruned.backups.push(name.clone());
         } else {
-            needed.extend(manifest.chunks().map(Chunk::object));
+            in_place(|| needed.extend(manifest.chunks().map(Chunk::object)));
             staying.push(manifest);
         }
     }
