@@ -129,6 +129,7 @@ mod tests {
     use super::*;
     use crate::access::permissions::TABLE;
     use crate::http::request::LIMIT_MAX;
+    use crate::http::time_limit::LONG_ROUTES;
 
     const METHODS: [&str; 7] = ["get", "put", "post", "delete", "patch", "head", "options"];
 
@@ -167,6 +168,14 @@ mod tests {
             "permissions.rs needs one row for each route"
         );
         assert_eq!(listed.len(), TABLE.len(), "a call is listed twice");
+    }
+
+    #[test]
+    fn each_route_with_a_long_time_limit_exists() {
+        let document = document();
+        for path in LONG_ROUTES {
+            assert!(document["paths"][path].is_object(), "{path}");
+        }
     }
 
     #[test]

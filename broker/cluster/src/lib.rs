@@ -140,6 +140,6 @@ pub use succession::Succession;
 pub use successors::hand_over_leads;
 pub use survey::{Beginning, Survey};
 pub use takeover::run as run_takeover;
-pub use verify::{ReplicaComparison, compare_replicas, run as run_verify};
+pub use verify::{FINGERPRINT_TIMEOUT, ReplicaComparison, compare_replicas, run as run_verify};
 pub use vitals::Vitals;
 pub use witness::start_witness;

@@ -18,7 +18,7 @@ use super::groups::LocalGroups;
 use super::requests::{FingerprintsCall, final_refusal, refusal};
 
 /// How long a replica may take to reach the entry, and on request also to read all its data.
-const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(120);
+pub const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long it may read in a regular comparison. It reads with the time that the clients leave.
 const REGULAR_READ_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long one question to another node may take.
@@ -28,6 +28,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two questions.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The error of a replica that still reads at the time limit.
+const STILL_READING: &str = "the replica has not read all its data in time: try again when the \
+                             node is less busy, or wait for the regular comparison";
 
 /// The copies of a group at one entry of its log.
 #[derive(Debug)]
@@ -96,7 +100,7 @@ async fn compare_within(
             let taken = groups.peers.call(leader, call, ANSWER_TIMEOUT).await;
             taken.map_err(|error| error.to_string())?
         }
-        None => return Err("the group has no leader at the moment".to_owned()),
+        None => return Err("the group has no leader at the moment: try again".to_owned()),
     };
     // The replica of a light node that does not vote is about to come or to go.
     let light = light_nodes(&groups.meta.lock());
@@ -204,7 +208,7 @@ async fn fingerprint_of(
             Err(CallError::Refused(refusal)) => last = refusal.reason,
             Ok(_) => {
                 heard = Instant::now();
-                last = "the replica has not read all its data in time".to_owned();
+                last = STILL_READING.to_owned();
             }
             Err(error) => {
                 last = format!("the node does not answer: {error}");

@@ -4,7 +4,6 @@
 //! call needs. The guard also writes the audit log.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::RequestExt as _;
 use axum::extract::{MatchedPath, RawPathParams, Request, State};
@@ -13,7 +12,6 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use meridian_auth::Role;
-use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
 use meridian_gateways::listener::is_loopback_name;
 
@@ -24,10 +22,8 @@ use crate::access::cors::{self, has_foreign_origin, opens_socket};
 use crate::access::permissions::{Callers, Permission, is_for_repair, permission};
 use crate::access::recording::Recording;
 use crate::http::body_budget::{self, BodyShare};
-use crate::http::missing_shards;
+use crate::http::{missing_shards, time_limit};
 
-/// Time limit of one request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The header of requests by a script of a page. To those the browser must not add a dialog for the
 /// password: the dashboard has a form.
 const BY_SCRIPT: &str = "x-requested-with";
@@ -89,7 +85,7 @@ pub(crate) async fn authorise(
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(proof);
         let handle = |request| async move { missing_shards::run(&regions, request, next).await };
-        body_budget::run(share, request, REQUEST_TIMEOUT, handle).await
+        body_budget::run(share, request, handle).await
     };
     if let Some(recording) = recording {
         let object = response.extensions().get().cloned();
@@ -225,9 +221,7 @@ pub(crate) async fn protect(State(api): State<Arc<Api>>, request: Request, next:
             .at("Origin")
             .into_response()
     } else {
-        let answered = runtime::timeout(REQUEST_TIMEOUT, next.run(request)).await;
-        answered
-            .unwrap_or_else(|_| HttpProblem::unavailable("the request timed out").into_response())
+        time_limit::run(request, next).await
     };
     let is_refused = response.status() == StatusCode::UNAUTHORIZED;
     let headers = response.headers_mut();

@@ -25,6 +25,8 @@ use meridian_shard::log;
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::time_limit;
+
 /// The bytes of memory for which a counted byte stands.
 const MEMORY_FACTOR: usize = 5;
 /// Copies of a change on its way to the state: in the entry, the log, the batch of the store, the
@@ -165,11 +167,10 @@ pub(crate) fn memory_of_fences(change: &log::PutFences) -> usize {
     FENCE_COPIES * change.encoded_len() + FENCE_BYTES * change.upserts.len()
 }
 
-/// Runs the handler of a request for at most `timeout`, and counts its body in `share`.
+/// Runs the handler of a request until its time limit, and counts its body in `share`.
 pub(crate) async fn run<F>(
     share: BodyShare,
     request: Request,
-    timeout: Duration,
     handle: impl FnOnce(Request) -> F,
 ) -> Response
 where
@@ -187,6 +188,7 @@ where
             refusal: Arc::clone(&refusal),
         })
     });
+    let timeout = time_limit::of(&request);
     let handling = handle(request);
     // A task of its own, because work on other threads keeps its memory when the client leaves.
     let handled = tokio::spawn(OF_REQUEST.scope(share, async move {
@@ -196,7 +198,7 @@ where
     let problem = match (refusal.lock().take(), handled) {
         (None, Ok(Some(response))) => return response,
         (Some(problem), _) => problem,
-        (None, Ok(None)) => HttpProblem::unavailable("the request timed out"),
+        (None, Ok(None)) => time_limit::exceeded(timeout),
         (None, Err(error)) => HttpProblem::unavailable(format!("the request failed: {error}")),
     };
     problem.into_response()

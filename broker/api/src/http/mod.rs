@@ -9,3 +9,4 @@ pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod shared_parameters;
 pub(crate) mod table_file;
+pub(crate) mod time_limit;
