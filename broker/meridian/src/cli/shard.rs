@@ -157,7 +157,12 @@ fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
             print_stdout!("{answer}");
             continue;
         }
-        let equal = if compared.equal { "equal" } else { "DIFFERENT" };
+        let hashes = compared.replicas.iter().filter_map(|of| of.hash.as_ref());
+        let equal = match (compared.equal, hashes.clone().min() == hashes.max()) {
+            (true, _) => "equal",
+            (false, true) => "INCOMPLETE",
+            (false, false) => "DIFFERENT",
+        };
         print_stdout!(
             "{} at {}: {equal}",
             printable(&shard),
