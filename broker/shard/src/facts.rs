@@ -284,4 +284,14 @@ impl ClusterFacts {
         let facts = facts.take_while(move |(key, _)| key.starts_with(&prefix));
         facts.map(|(key, value)| (key.as_str(), value))
     }
+
+    /// The facts from the key `first` on, in the order of their keys.
+    pub fn values_from<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a FactValue)> + use<'a> {
+        let keys = (Bound::Included(first), Bound::Unbounded);
+        let facts = self.0.range::<str, _>(keys);
+        facts.map(|(key, value)| (key.as_str(), value))
+    }
 }

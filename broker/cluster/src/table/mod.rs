@@ -18,6 +18,7 @@ use futures::future::try_join_all;
 use meridian_auth::{ClusterAccounts, Scope};
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::MetaState;
+use parking_lot::MutexGuard;
 pub use record::{LimitOf, RoomLimit, TableRecord, delete_entry, key_of, put_entry};
 pub use records::Records;
 use room::Occupant;
@@ -157,7 +158,7 @@ impl<'a, R: TableRecord> Table<'a, R> {
         &self,
         is_meant: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<(), TableError> {
-        let meant = Records::new(&self.meta.lock(), self.scope).with_ids::<R>(is_meant);
+        let meant = self.with_ids(self.scope, is_meant);
         let ids = Vec::from_iter(meant.into_iter().map(|(id, _)| id));
         self.remove_among(&ids, &|_, _| true).await
     }
@@ -207,8 +208,7 @@ impl<'a, R: TableRecord> Table<'a, R> {
     }
 
     fn displaced_by(&self, wanted: &[(String, Arc<R>)]) -> Result<Vec<String>, TableError> {
-        let stored =
-            Records::new(&self.meta.lock(), Scope::cluster()).with_ids::<R>(&R::is_counted);
+        let stored = self.with_ids(Scope::cluster(), &R::is_counted);
         let [stored, wanted] = [&stored[..], wanted].map(|records| {
             let counted = records.iter().filter(|(id, _)| R::is_counted(id));
             Vec::from_iter(counted.map(|(id, record)| Occupant::new(id, &**record, self.accounts)))
@@ -224,6 +224,19 @@ impl<'a, R: TableRecord> Table<'a, R> {
             },
         })?;
         Ok(displaced.into_iter().map(str::to_owned).collect())
+    }
+
+    /// The records for whose ids `is_meant` holds, by id. The state is locked for one page at a
+    /// time, because `apply` of the meta group waits for that lock in the thread of the shards.
+    fn with_ids(&self, scope: &Scope, is_meant: &dyn Fn(&str) -> bool) -> Vec<(String, Arc<R>)> {
+        let (mut found, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(first_id) = next {
+            let meta = self.meta.lock();
+            next = Records::new(&meta, scope).search_page::<R>(&first_id, is_meant, &mut found);
+            // After a plain unlock, this thread would have the lock again before another one wakes.
+            MutexGuard::unlock_fair(meta);
+        }
+        found
     }
 
     /// Each write of a table passes through here.

@@ -8,6 +8,9 @@ use meridian_shard::facts::{ClusterFacts, FactValue};
 
 use super::record::{TableRecord, key_of};
 
+/// The ids that one page of a search visits.
+const PAGE_IDS: usize = 256;
+
 /// The records of all kinds that a scope covers. A record is parsed once, at its first read. One
 /// that this release cannot parse counts as missing.
 #[derive(Clone, Copy)]
@@ -55,15 +58,27 @@ impl<'a> Records<'a> {
             .filter_map(move |(id, value)| Some((id, self.covered(value)?)))
     }
 
-    /// The records for whose ids `is_meant` holds. The others are not parsed.
-    pub(super) fn with_ids<R: TableRecord>(
+    /// Visits a page of ids from `first_id` on, and adds the records for whose ids `is_meant` holds
+    /// to `found`. The others are not parsed. Returns the first id of the next page.
+    pub(super) fn search_page<R: TableRecord>(
         self,
+        first_id: &str,
         is_meant: &dyn Fn(&str) -> bool,
-    ) -> Vec<(String, Arc<R>)> {
-        let values = self.values::<R>("").filter(|(id, _)| is_meant(id));
-        values
-            .filter_map(|(id, value)| Some((id.to_owned(), self.covered(value)?)))
-            .collect()
+        found: &mut Vec<(String, Arc<R>)>,
+    ) -> Option<String> {
+        let facts = self.facts.values_from(&key_of::<R>(first_id));
+        let values = facts.map_while(|(key, value)| Some((key.strip_prefix(R::PREFIX)?, value)));
+        for (visited, (id, value)) in values.enumerate() {
+            if visited == PAGE_IDS {
+                return Some(id.to_owned());
+            }
+            if is_meant(id)
+                && let Some(record) = self.covered::<R>(value)
+            {
+                found.push((id.to_owned(), record));
+            }
+        }
+        None
     }
 
     fn values<R: TableRecord>(
@@ -78,5 +93,46 @@ impl<'a> Records<'a> {
         value
             .parsed::<R>()
             .filter(|record| self.scope.covers(&record.owner()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::{MemoryStore, facts};
+    use serde::{Deserialize, Serialize};
+
+    use super::super::record::{RoomLimit, put_entry};
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    struct NumberRecord(usize);
+
+    impl TableRecord for NumberRecord {
+        const PREFIX: &'static str = facts::COMMAND;
+        const NOUN: &'static str = "number";
+        const LIMITS: &'static [RoomLimit] = &[];
+
+        fn owner(&self) -> RecordOwner<'_> {
+            RecordOwner::Cluster
+        }
+    }
+
+    #[test]
+    fn the_pages_of_a_search_have_each_meant_record_once_and_none_of_another_kind() {
+        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        for number in 0..=2 * PAGE_IDS {
+            let entry = put_entry(&format!("{number:04}"), &NumberRecord(number));
+            meta.apply(&entry, &mut store);
+        }
+        meta.apply(&facts::put_json(facts::SCRUB_PLAN, &7), &mut store);
+        let records = Records::new(&meta, Scope::cluster());
+        let (mut found, mut next, mut pages) = (Vec::new(), Some(String::new()), 0);
+        while let Some(first_id) = next {
+            next = records.search_page::<NumberRecord>(&first_id, &|id| id != "0000", &mut found);
+            pages += 1;
+        }
+        assert_eq!(pages, 3);
+        let numbers = found.iter().map(|(_, record)| record.0);
+        assert!(numbers.eq(1..=2 * PAGE_IDS));
     }
 }
