@@ -13,6 +13,7 @@ mod operators;
 mod order;
 mod outages;
 mod redelivery;
+mod retained_quota;
 mod rules;
 mod seeds;
 mod starts;
