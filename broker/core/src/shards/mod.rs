@@ -48,6 +48,7 @@ mod relayed;
 mod remote;
 mod replica_use;
 mod retained_counts;
+mod retained_places;
 mod retained_quota;
 mod retained_shares;
 mod retention;

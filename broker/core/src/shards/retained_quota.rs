@@ -8,21 +8,24 @@
 //! therefore be refused slightly early, but never exceeds the limit through this node. Messages in
 //! flight from other nodes are not known here.
 //!
+//! The messages that one user has in flight to one topic count as one.
+//!
 //! For shards without a replica here, upper bounds count that are about a second old. They suffice
 //! to accept a message. Before one is refused, the shards are asked for their exact numbers.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_base::memory::Memory;
 use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 use meridian_shard::message_bytes;
 use parking_lot::Mutex;
 
 use super::retained_counts::{LARGEST_USERS, RemoteCounts, RetainedUsage};
+use super::retained_places::RetainedPlaces;
 use super::{Respondent, RetainedShares, Shard, Shards, Unanswered};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::PerUser;
@@ -46,7 +49,7 @@ pub struct RetainedQuota {
 /// The messages that the replicas of this node do not show.
 #[derive(Debug, Default)]
 struct QuotaUsage {
-    under_way: HashMap<Text, u64>,
+    under_way: RetainedPlaces,
     remote: RemoteCounts,
 }
 
@@ -61,8 +64,7 @@ pub type Reservation = Result<Option<Box<Reserved>>, OverQuota>;
 #[derive(Debug)]
 pub struct Reserved {
     user: Text,
-    /// Whether this node lacked replicas, so that only the next count may show the message.
-    is_remote: bool,
+    topic: TopicName,
     usage: Arc<Mutex<QuotaUsage>>,
 }
 
@@ -123,16 +125,25 @@ impl RetainedQuota {
             None => {}
         }
         match max {
-            Some(max) => self.reserve_by_bounds(user_of(message), max, shards),
+            Some(max) => self.reserve_by_bounds(message, max, shards),
             None => Some(Ok(None)),
         }
     }
 
-    fn reserve_by_bounds(&self, user: Text, max: u64, shards: &Shards) -> Option<Reservation> {
+    fn reserve_by_bounds(
+        &self,
+        message: &RoutedMessage,
+        max: u64,
+        shards: &Shards,
+    ) -> Option<Reservation> {
+        let (user, topic) = (user_of(message), &message.topic);
         // Locked while the messages are counted, so that two concurrent callers do not both get the
         // last place.
         let mut usage = self.usage.lock();
-        let mut count = usage.under_way.get(&user).copied().unwrap_or_default();
+        if usage.under_way.is_granted(&user, topic) {
+            return Some(Ok(Some(self.take_room(&mut usage, message, false))));
+        }
+        let mut count = usage.under_way.others(&user, topic);
         let mut is_remote = false;
         for shard in shards.iter() {
             count += match shard.replica() {
@@ -155,7 +166,9 @@ impl RetainedQuota {
         } else if count >= max {
             return Some(Err(OverQuota));
         }
-        Some(Ok(Some(self.take_room(&mut usage, user, is_remote))))
+        let room = self.take_room(&mut usage, message, is_remote);
+        usage.under_way.grant(&user, topic);
+        Some(Ok(Some(room)))
     }
 
     /// Does the same as [`RetainedQuota::try_reserve`], and asks other nodes if it must.
@@ -219,8 +232,8 @@ impl RetainedQuota {
         // Taken first: of two concurrent callers, the later one counts the earlier one.
         let (mut count, room) = {
             let mut usage = self.usage.lock();
-            let under_way = usage.under_way.get(&user).copied().unwrap_or_default();
-            (under_way, self.take_room(&mut usage, user.clone(), true))
+            let under_way = usage.under_way.others(&user, &message.topic);
+            (under_way, self.take_room(&mut usage, message, true))
         };
         let query = v1::RetainedUsageQuery {
             user: user.as_str().to_owned(),
@@ -233,7 +246,13 @@ impl RetainedQuota {
             let last_bound = || last_bound().or(shards.get(shard).is_down().then_some(0));
             count += of_user.or_else(|unanswered| last_bound().ok_or(unanswered))?;
         }
-        Ok((count < max).then_some(Some(room)).ok_or(OverQuota))
+        // Another message may have got the place meanwhile, and the count may include its topic.
+        let topic = &message.topic;
+        if count >= max && !self.usage.lock().under_way.is_granted(&user, topic) {
+            return Ok(Err(OverQuota));
+        }
+        self.usage.lock().under_way.grant(&user, topic);
+        Ok(Ok(Some(room)))
     }
 
     /// Renews the bounds, unless another caller has just done so.
@@ -261,11 +280,17 @@ impl RetainedQuota {
         self.per_user_max.max_of(user.map(Text::as_str))
     }
 
-    fn take_room(&self, usage: &mut QuotaUsage, user: Text, is_remote: bool) -> Box<Reserved> {
-        *usage.under_way.entry(user.clone()).or_default() += 1;
+    fn take_room(
+        &self,
+        usage: &mut QuotaUsage,
+        message: &RoutedMessage,
+        is_remote: bool,
+    ) -> Box<Reserved> {
+        let (user, topic) = (user_of(message), message.topic.detach());
+        usage.under_way.enter(&user, &topic, is_remote);
         Box::new(Reserved {
             user,
-            is_remote,
+            topic,
             usage: Arc::clone(&self.usage),
         })
     }
@@ -323,14 +348,8 @@ async fn ask_each(
 impl Drop for Reserved {
     fn drop(&mut self) {
         let mut usage = self.usage.lock();
-        if self.is_remote {
+        if usage.under_way.leave(&self.user, &self.topic) {
             usage.remote.add(self.user.clone());
-        }
-        if let Some(count) = usage.under_way.get_mut(&self.user) {
-            *count -= 1;
-            if *count == 0 {
-                usage.under_way.remove(&self.user);
-            }
         }
     }
 }
