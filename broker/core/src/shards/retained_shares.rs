@@ -165,3 +165,39 @@ impl RetainedShares {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_auth::{AccountChanges, TenantRecord};
+    use meridian_shard::log;
+
+    use super::*;
+
+    #[test]
+    fn messages_to_one_new_topic_take_the_room_of_the_largest_one() {
+        let accounts = Arc::new(ClusterAccounts::default());
+        accounts.replace(AccountChanges {
+            tenants: vec![("acme".into(), TenantRecord::default())],
+            ..Default::default()
+        });
+        let shares = RetainedShares {
+            bytes_max: 3 * MESSAGE_BYTES,
+            question: RetainedBytes(accounts),
+            usage: Mutex::default(),
+            answers: tokio::sync::Mutex::default(),
+        };
+        let take = |(topic, payload_bytes): (&str, usize)| {
+            let message = log::Message {
+                topic: topic.to_owned(),
+                payload: vec![b'x'; payload_bytes].into(),
+                retain: true,
+                publisher_user: "ann@acme".to_owned(),
+                ..Default::default()
+            };
+            let message = RoutedMessage::from_message(&message).unwrap();
+            shares.take(&shares.tenant_of(&message).unwrap(), &message, None)
+        };
+        assert_eq!([("a", 500), ("a", 900), ("a", 1)].map(take), [true; 3]);
+        assert_eq!([("a", 1100), ("b", 1)].map(take), [false; 2]);
+    }
+}
