@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use meridian_auth::{ClusterAccounts, Tenant};
 use meridian_base::runtime;
+use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 use parking_lot::Mutex;
 
@@ -74,6 +75,9 @@ struct ShareUsage {
     used: HashMap<Arc<str>, u64>,
     /// The part of `used` that has come since the newest count began.
     added: HashMap<Arc<str>, u64>,
+    /// The topics that have added to `added`, each with its tenant and its largest message. A
+    /// shard does not show such a message while it is under way.
+    added_topics: HashMap<TopicName, (Arc<str>, u64)>,
     counted: Option<Instant>,
 }
 
@@ -112,17 +116,27 @@ impl RetainedShares {
                 .tenant_of_publisher(user)
                 .is_some_and(|its| its.name == tenant.name)
         };
-        let bytes = meridian_shard::message_bytes(&message.to_message());
-        let bytes = match there {
-            Some((user, replaced)) if is_own(&user) => bytes.saturating_sub(replaced),
-            _ => bytes + MESSAGE_BYTES,
+        let whole_bytes = meridian_shard::message_bytes(&message.to_message()) + MESSAGE_BYTES;
+        let stored_bytes = match there {
+            Some((user, replaced)) if is_own(&user) => replaced + MESSAGE_BYTES,
+            _ => 0,
         };
         let mut usage = self.usage.lock();
+        let accepted_bytes = match usage.added_topics.get(&message.topic) {
+            Some((name, bytes)) if *name == tenant.name => *bytes,
+            _ => 0,
+        };
+        let bytes = whole_bytes.saturating_sub(stored_bytes.max(accepted_bytes));
+        if bytes == 0 {
+            return true;
+        }
         let used = usage.used.entry(Arc::clone(&tenant.name)).or_default();
-        let has_room = bytes == 0 || *used + bytes <= self.bytes_max;
+        let has_room = *used + bytes <= self.bytes_max;
         if has_room {
             *used += bytes;
             *usage.added.entry(Arc::clone(&tenant.name)).or_default() += bytes;
+            let accepted = (Arc::clone(&tenant.name), whole_bytes);
+            usage.added_topics.insert(message.topic.detach(), accepted);
         }
         has_room
     }
@@ -149,7 +163,11 @@ impl RetainedShares {
         if self.is_newer_than(COUNT_INTERVAL) {
             return;
         }
-        self.usage.lock().added.clear();
+        {
+            let mut usage = self.usage.lock();
+            usage.added.clear();
+            usage.added_topics = HashMap::new();
+        }
         let mut asked = Vec::new();
         for shard in shards.iter() {
             let answer = shards.ask(shard, &self.question, (), Respondent::Replica);
