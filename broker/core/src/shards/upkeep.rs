@@ -130,11 +130,9 @@ async fn note_in_steps(shard: &Shard, until: Instant) -> bool {
     has_noted
 }
 
-/// Waits for the notes so far. The log applies commands in order, so the answer to a tick is that
-/// to the notes.
+/// Waits for the notes so far. Returns whether they are applied, and logs the reason otherwise.
 async fn notes_applied(shard: &Shard) -> bool {
-    let tick = log::command::Body::Tick(log::Tick::default());
-    let applied = shard.propose(tick).await;
+    let applied = shard.propose_barrier().await;
     if let Err(refusal) = &applied {
         tracing::debug!(shard = shard.name, %refusal, "Could not store the last suppressed fixes");
     }
