@@ -341,17 +341,17 @@ impl Broker {
 
     /// Does the same as [`Broker::publish`] for a message that may have been published before, so
     /// fixes that their device has sent already are duplicates. Returns the answer for a device
-    /// that asks to keep its positions. The fixes of a client that publishes seldom wait for the
-    /// batch tick.
+    /// that asks to keep its positions. `may_wait`: the fixes may wait for the batch tick, as those
+    /// of a client that publishes seldom do.
     ///
     /// # Errors
     /// [`CommandRefusal`].
     pub async fn publish_again(
         &self,
         message: RoutedMessage,
-        is_seldom: bool,
+        may_wait: bool,
     ) -> Result<QuietZone, CommandRefusal> {
-        self.publish_with_reports(message, Novelty::MaybeResent, is_seldom)
+        self.publish_with_reports(message, Novelty::MaybeResent, may_wait)
             .await
     }
 

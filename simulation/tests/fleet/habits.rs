@@ -65,7 +65,7 @@ async fn answer(environment: &Environment, client: &mut Client) -> Packet {
 
 #[test]
 fn the_requests_of_devices_that_send_seldom_wait_for_the_tick() {
-    let entries = |is_seldom| {
+    let entries = |may_wait| {
         entries_while(|environment, number| {
             let id = THREE_NODES[number as usize % 3];
             let (topic, fix) = position(&environment, number);
@@ -79,7 +79,7 @@ fn the_requests_of_devices_that_send_seldom_wait_for_the_tick() {
             let node = environment.cluster.node(id).unwrap();
             let request = async move {
                 let message = RoutedMessage::from_message(&message).unwrap();
-                node.broker.publish_again(message, is_seldom).await.unwrap();
+                node.broker.publish_again(message, may_wait).await.unwrap();
             };
             (id, request)
         })
