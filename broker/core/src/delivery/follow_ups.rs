@@ -39,8 +39,8 @@ const FOLLOW_UPS_MAX: usize = 4096;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The same while more work waits than the queue of a shard holds.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Follow-ups for one shard that share their log entries. In a fleet, such a batch takes a batch
-/// tick or two, so the wills of a lost network leave room for the positions.
+/// Maximum number of follow-ups for one shard that run together, and so can share log entries. The
+/// next batch for that shard begins when all of them are done.
 const BATCH_MAX: usize = 64;
 /// Records of connections that a scan reads in a shard, while it finds few of ended sessions. Each
 /// device has one, and the shard waits meanwhile.
