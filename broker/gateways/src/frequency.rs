@@ -73,6 +73,13 @@ mod tests {
     }
 
     #[test]
+    fn requests_in_quick_succession_stop_waiting_after_a_burst() {
+        let (mut program, now) = (PublishFrequency::default(), Instant::now());
+        let waiting = (0..100).filter(|_| program.requested(now));
+        assert_eq!(Vec::from_iter(waiting), Vec::from_iter(1..16));
+    }
+
+    #[test]
     fn no_publish_of_a_series_waits() {
         let (mut server, mut now) = (PublishFrequency::default(), Instant::now());
         server.note_series(now);
