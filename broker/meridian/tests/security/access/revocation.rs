@@ -221,7 +221,9 @@ fn s21_s45_waiting_messages_of_a_group_member_that_lost_its_rights_go_to_another
 fn s21_a_user_removed_from_the_users_file_is_disconnected_and_cannot_reconnect() {
     let files = Files::new();
     let broker = files.broker("[[rule]]\npublish = [\"#\"]", "");
-    let mut anna = connected(&broker, Version::V5, Login::with("a", "anna", "pa"));
+    // More idle clients than the first step of `rights_rechecks.rs` wakes.
+    let of_anna = |id: String| connected(&broker, Version::V5, Login::with(&id, "anna", "pa"));
+    let idle = Vec::from_iter((0..110).map(|number| format!("a{number}")).map(of_anna));
     let mut bert = connected(&broker, Version::V5, Login::with("b", "bert", "pb"));
     let removed = Command::new(env!("CARGO_BIN_EXE_meridian"))
         .args(["user", "rm", "anna", "--file"])
@@ -229,10 +231,12 @@ fn s21_a_user_removed_from_the_users_file_is_disconnected_and_cannot_reconnect()
         .status()
         .unwrap();
     assert!(removed.success());
-    assert_eq!(
-        anna.wait_for_disconnect(REVOKED),
-        Some(Some(ReasonCode::NotAuthorized))
-    );
+    for mut anna in idle {
+        assert_eq!(
+            anna.wait_for_disconnect(REVOKED),
+            Some(Some(ReasonCode::NotAuthorized))
+        );
+    }
     let refused = Client::tcp(broker.mqtt, Version::V5).login(Login::with("a", "anna", "pa"));
     assert_eq!(refused.reason, ReasonCode::BadUserNameOrPassword);
     assert_ne!(
