@@ -157,16 +157,11 @@ fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
             print_stdout!("{answer}");
             continue;
         }
-        let hashes = compared.replicas.iter().filter_map(|of| of.hash.as_ref());
-        let equal = match (compared.equal, hashes.clone().min() == hashes.max()) {
-            (true, _) => "equal",
-            (false, true) => "INCOMPLETE",
-            (false, false) => "DIFFERENT",
-        };
         print_stdout!(
-            "{} at {}: {equal}",
+            "{} at {}: {}",
             printable(&shard),
-            display(&compared.index)
+            display(&compared.index),
+            verdict(&compared)
         );
         for replica in compared.replicas {
             let result = match &replica.error {
@@ -190,6 +185,16 @@ fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
     ))
 }
 
+/// The result of a comparison in one word. A replica without a hash is no sign of a difference.
+fn verdict(compared: &ShardComparison) -> &'static str {
+    let hashes = compared.replicas.iter().filter_map(|of| of.hash.as_ref());
+    match (compared.equal, hashes.clone().min() == hashes.max()) {
+        (true, _) => "equal",
+        (false, true) => "INCOMPLETE",
+        (false, false) => "DIFFERENT",
+    }
+}
+
 /// The voters of a group, as the called node sees them, and whether they are being changed.
 fn voters_of(
     group: &str,
@@ -201,4 +206,30 @@ fn voters_of(
         None => &groups(nodes).find(|found| found.group == group)?.raft,
     };
     Some((group.voters.keys().map(|id| id.0).collect(), group.joint))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn replicas_are_called_different_only_if_two_hashes_differ() {
+        let (a, b) = (Some("a"), Some("b"));
+        for (equal, hashes, expected) in [
+            (true, [a, a, a], "equal"),
+            (false, [a, None, a], "INCOMPLETE"),
+            (false, [None, None, None], "INCOMPLETE"),
+            (false, [a, b, a], "DIFFERENT"),
+            (false, [a, None, b], "DIFFERENT"),
+        ] {
+            let replica = |(node, hash): (u64, Option<&str>)| json!({ "node": node, "hash": hash });
+            let replicas = Vec::from_iter((1..).zip(hashes).map(replica));
+            let answer =
+                json!({ "shard": "hel", "index": 7, "equal": equal, "replicas": replicas });
+            let compared: ShardComparison = serde_json::from_value(answer).unwrap();
+            assert_eq!(verdict(&compared), expected, "{hashes:?}");
+        }
+    }
 }
