@@ -140,3 +140,38 @@ fn a_subscription_after_a_publish_waits_for_the_tick() {
     });
     assert!(entries <= ENTRIES_MAX, "{entries} entries");
 }
+
+#[test]
+fn the_positions_of_a_gateway_with_qos_0_wait_for_the_tick() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = ticks::fleet_in_one_shard(&sim, 250 * MS);
+    let node = leader(&fleet.environment.cluster, "eu");
+    let region = node.shards.named("eu").unwrap();
+    let environment = fleet.environment.clone();
+    let mut gateway = call(&sim, CLIENTS, async move { connect(&environment, 0).await });
+    let mut entries = 0;
+    // The first position of a device has steps of its own, so only the last turn counts.
+    for _ in 0..3 {
+        let before = region.group.status().last_index;
+        for number in 0..VANS / 2 {
+            let (topic, fix) = position(&fleet.environment, number);
+            gateway.send(&publish_packet(
+                &topic,
+                &fix,
+                QoS::AtMostOnce,
+                false,
+                None,
+                false,
+            ));
+            fleet.run(SECOND / VANS);
+        }
+        entries = region.group.status().last_index - before;
+        fleet.run(SECOND);
+    }
+    assert!(entries <= ENTRIES_MAX / 2 + 2, "{entries} entries");
+    let now_ms = EPOCH_MS + (sim.now() / MS) as i64;
+    let last_ms = region.replica().unwrap().last_fix("van-0").unwrap().ts_ms;
+    assert!(now_ms - last_ms < 2000, "the last turn is in the log");
+    fleet.end(SECOND);
+}
