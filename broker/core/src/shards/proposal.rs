@@ -41,6 +41,8 @@ impl Proposal {
     pub(super) fn waits_for_tick(&self) -> bool {
         use log::command::Body;
         match (&self.command, &self.waiter) {
+            // The client gets no answer, so the wait does not lower its rate.
+            (Body::Fixes(_), Waiter::Publisher { id: None, .. }) => !self.is_slice(),
             (Body::Publish(_) | Body::Fixes(_), waiter) => {
                 let publisher = waiter.publisher();
                 let is_seldom = publisher.is_some_and(|(session, _)| session.publishes_seldom());
