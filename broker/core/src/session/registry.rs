@@ -6,13 +6,16 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
-use meridian_shard::SessionEpoch;
-use parking_lot::Mutex;
+use meridian_shard::{SessionEpoch, hash_of};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::handle::SessionHandle;
 use super::subscriptions::Subscriptions;
 use crate::router::ShardIndex;
+
+/// Number of maps for the sessions. Of 500,000 sessions, each has about 2,000.
+const PARTS: usize = 256;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -27,11 +30,41 @@ pub struct Registry {
 
 #[derive(Debug, Default)]
 struct RegisteredSessions {
-    by_client: HashMap<Box<str>, Arc<SessionHandle>>,
+    by_client: SessionsByClient,
     /// Sessions that outlive their connections.
     persistent: usize,
     /// Persistent sessions by owner; those without an owner are under the empty name.
     persistent_of: HashMap<Box<str>, usize>,
+}
+
+/// A map in [`PARTS`] parts. The thread of the shards needs the lock of the registry, so only one
+/// part is copied or grows while that thread waits.
+#[derive(Debug)]
+struct SessionsByClient(Vec<HashMap<Box<str>, Arc<SessionHandle>>>);
+
+impl Default for SessionsByClient {
+    fn default() -> Self {
+        SessionsByClient(std::iter::repeat_with(HashMap::new).take(PARTS).collect())
+    }
+}
+
+impl SessionsByClient {
+    fn part_of(client_id: &str) -> usize {
+        hash_of(client_id) as usize % PARTS
+    }
+
+    fn get(&self, client_id: &str) -> Option<&Arc<SessionHandle>> {
+        self.0[Self::part_of(client_id)].get(client_id)
+    }
+
+    fn insert(&mut self, session: Arc<SessionHandle>) {
+        let part = Self::part_of(&session.client_id);
+        self.0[part].insert(session.client_id.clone(), session);
+    }
+
+    fn remove(&mut self, client_id: &str) -> Option<Arc<SessionHandle>> {
+        self.0[Self::part_of(client_id)].remove(client_id)
+    }
 }
 
 /// Quota of each user; `None` for no limit.
@@ -71,7 +104,7 @@ impl RegisteredSessions {
             let owner = session.owner.get().cloned().unwrap_or_default();
             *self.persistent_of.entry(owner).or_default() += 1;
         }
-        self.by_client.insert(session.client_id.clone(), session);
+        self.by_client.insert(session);
         old
     }
 
@@ -205,15 +238,42 @@ impl Registry {
         }
     }
 
-    /// All sessions.
+    /// All sessions. A client that comes or goes during the call may be missing.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<SessionHandle>> {
-        self.sessions.lock().by_client.values().cloned().collect()
+        let mut sessions = self.sessions.lock();
+        let count: usize = sessions.by_client.0.iter().map(HashMap::len).sum();
+        let mut all = Vec::with_capacity(count);
+        for part in 0..PARTS {
+            all.extend(sessions.by_client.0[part].values().cloned());
+            MutexGuard::bump(&mut sessions);
+        }
+        all
     }
 }
 
 fn unsubscribe_all(session: &Arc<SessionHandle>, subscriptions: &Subscriptions) {
     for filter in std::mem::take(&mut *session.filters.lock()) {
         subscriptions.remove(session, &filter);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_client_is_listed_once_whichever_part_has_its_session() {
+        let registry = Registry::default();
+        let ids: BTreeSet<String> = (0..1000).map(|number| format!("van-{number}")).collect();
+        for id in ids.iter().chain(&ids) {
+            let session = Arc::new(SessionHandle::new(id, None));
+            registry.sessions.lock().insert(session);
+        }
+        assert!(ids.iter().all(|id| registry.get(id).is_some()));
+        let all = registry.all();
+        let mut listed: Vec<&str> = all.iter().map(|session| &*session.client_id).collect();
+        listed.sort_unstable();
+        assert!(listed.into_iter().eq(ids.iter().map(String::as_str)));
     }
 }
