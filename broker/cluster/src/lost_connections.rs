@@ -1,6 +1,7 @@
 //! Closes the sessions of connections that have ended with their node, or were never answered.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,7 +11,7 @@ use meridian_core::session::Registry;
 use meridian_core::shards::{CommandRefusal, Question, Respondent, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_shard::{ConnectionEpoch, NodeRun, ShardState, log};
+use meridian_shard::{ConnectionEpoch, NodeRun, ShardState, StoredSession, log};
 
 use super::groups::LocalGroups;
 use super::other_nodes::OtherNodes;
@@ -257,33 +258,45 @@ fn run_of(record: &log::Session) -> NodeRun {
     }
 }
 
-/// Closes the sessions that count as connected to a `dead` run of a node. Returns their number.
-async fn close(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
+/// Closes the sessions that count as connected to a `dead` run of a node. Returns their number, or
+/// 1 if this node has lost its view of the sessions meanwhile.
+async fn close(
+    groups: &LocalGroups,
+    index: ShardIndex,
+    dead: impl Fn(NodeRun) -> bool + Sync,
+) -> usize {
     let shard = groups.shards.get(index);
-    let sessions: Vec<log::Session> = {
+    let latest_epoch = {
         let Some(state) = shard.home_state() else {
             return 0;
         };
         if !state.connected_runs().any(&dead) {
             return 0;
         }
-        state
-            .sessions()
-            .map(|session| &session.record)
-            .filter(|record| record.connected && dead(run_of(record)))
-            .cloned()
-            .collect()
+        state.latest_epoch().0
     };
-    let count = sessions.len();
+    let mut closes = Vec::new();
+    let mut note = |session: &StoredSession| -> ControlFlow<()> {
+        let record = &session.record;
+        // A node that was only cut off may return during the search, and accept clients again.
+        if record.connected && record.connection_epoch <= latest_epoch && dead(run_of(record)) {
+            closes.push(log::CloseSession {
+                client_id: record.client_id.clone(),
+                connection_epoch: record.connection_epoch,
+                publish_will: true,
+                expiry_s: record.expiry_s,
+                unsent_from: None,
+            });
+        }
+        ControlFlow::Continue(())
+    };
+    if !shard.visit_sessions("", &mut note).await {
+        return 1;
+    }
+    let count = closes.len();
     let mut last: Result<_, CommandRefusal> = Ok(meridian_shard::Reply::Done);
-    for (at, session) in sessions.into_iter().enumerate() {
-        let command = log::command::Body::CloseSession(log::CloseSession {
-            client_id: session.client_id,
-            connection_epoch: session.connection_epoch,
-            publish_will: true,
-            expiry_s: session.expiry_s,
-            unsent_from: None,
-        });
+    for (at, close) in closes.into_iter().enumerate() {
+        let command = log::command::Body::CloseSession(close);
         if at + 1 == count {
             last = shard.propose(command).await;
         } else {

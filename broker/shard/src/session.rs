@@ -19,6 +19,7 @@ mod subscriptions;
 mod wills;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Bound;
 
 pub use excerpt::AbsentSessions;
 use meridian_proto::NodeId;
@@ -170,6 +171,13 @@ impl StoredSessions {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &StoredSession> {
         self.by_client.values()
+    }
+
+    pub(crate) fn after(&self, client_id: &str) -> impl Iterator<Item = &StoredSession> {
+        let later = (Bound::Excluded(client_id), Bound::Unbounded);
+        self.by_client
+            .range::<str, _>(later)
+            .map(|(_, session)| session)
     }
 
     /// Number and bytes of the messages in all queues.

@@ -3,16 +3,19 @@
 //! `HTTP API, commands, removal ─► **session reads** ─► a replica`.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use meridian_proto::cluster::v1;
-use meridian_shard::{Offset, StoredSession};
+use meridian_shard::{Offset, ShardState, StoredSession};
 use prost::Message as _;
 
 use super::{Question, Respondent, Shard, Shards, Unanswered};
 
 /// An answer ends with the session that reaches this size.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Sessions that are visited while the state of their shard is locked.
+const VISITED_MAX: usize = 1000;
 
 pub(super) struct SummariesQuestion;
 
@@ -96,6 +99,47 @@ impl Question for LogReadersQuestion {
     }
 }
 
+impl Shard {
+    /// Visits the sessions of [`Shard::home_state`] behind the client id `after`, in order, until
+    /// `visit` breaks. The shard applies entries between two pages. Returns false if this node
+    /// does not know the sessions, or no longer.
+    pub async fn visit_sessions(
+        &self,
+        after: &str,
+        visit: &mut (dyn FnMut(&StoredSession) -> ControlFlow<()> + Send),
+    ) -> bool {
+        let mut after = after.to_owned();
+        loop {
+            let page = self
+                .home_state()
+                .map(|state| visit_page(&state, &after, visit));
+            match page {
+                Some(Some(last)) => after = last,
+                Some(None) => return true,
+                None => return false,
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Returns the client id after which the visit goes on.
+fn visit_page(
+    state: &ShardState,
+    after: &str,
+    visit: &mut (dyn FnMut(&StoredSession) -> ControlFlow<()> + Send),
+) -> Option<String> {
+    for (at, session) in state.sessions_after(after).enumerate() {
+        if visit(session).is_break() {
+            break;
+        }
+        if at + 1 == VISITED_MAX {
+            return Some(session.record.client_id.clone());
+        }
+    }
+    None
+}
+
 impl Shards {
     /// The sessions that these clients have in `home`, each with the places of its copies that have
     /// the `correlation_data`.
@@ -174,5 +218,44 @@ impl Shards {
             offsets.extend(state.orphans().oldest_offset(&source.name));
         }
         Ok(offsets.into_iter().min())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::{FenceCatalog, MemoryStore, log};
+
+    use super::*;
+
+    #[test]
+    fn the_pages_of_a_visit_have_each_session_once_and_end_at_a_break() {
+        let ids: Vec<String> = (0..=VISITED_MAX).map(|at| format!("van-{at:04}")).collect();
+        let open = |id: &String| log::Command {
+            connection: None,
+            body: Some(log::command::Body::OpenSession(log::OpenSession {
+                client_id: id.clone(),
+                expiry_s: 60,
+                ..Default::default()
+            })),
+        };
+        let entry = log::Entry {
+            commands: ids.iter().map(open).collect(),
+            ..Default::default()
+        };
+        let mut store = MemoryStore::default();
+        let mut state = ShardState::restore("s", FenceCatalog::default(), &store);
+        state.apply(entry, &mut store, &mut Vec::new());
+        let mut visited = Vec::new();
+        let mut note = |session: &StoredSession| -> ControlFlow<()> {
+            visited.push(session.record.client_id.clone());
+            ControlFlow::Continue(())
+        };
+        let last = visit_page(&state, "", &mut note).expect("a full page");
+        assert_eq!(visit_page(&state, &last, &mut note), None);
+        assert_eq!(visited, ids);
+        assert_eq!(
+            visit_page(&state, "", &mut |_| ControlFlow::Break(())),
+            None
+        );
     }
 }

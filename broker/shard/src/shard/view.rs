@@ -244,6 +244,11 @@ impl ShardState {
         self.sessions.iter()
     }
 
+    /// The sessions whose client ids come after `client_id`, in order.
+    pub fn sessions_after(&self, client_id: &str) -> impl Iterator<Item = &StoredSession> {
+        self.sessions.after(client_id)
+    }
+
     /// The sessions that need event logs: for references, or for a replay.
     pub fn log_readers(&self) -> impl Iterator<Item = &StoredSession> {
         self.sessions.log_readers()
