@@ -1,11 +1,14 @@
 //! Finds the client ids of one page of `GET clients`.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use meridian_cluster::{SlowClientsCall, session_has_text};
-use meridian_core::shards::{Shard, Unanswered};
+use meridian_core::shards::Unanswered;
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
+use meridian_raft::in_place;
+use meridian_shard::StoredSession;
 
 use super::tenant_clients::SeenClients;
 use super::{ANSWER_TIMEOUT, consumer_lag};
@@ -28,7 +31,7 @@ impl ClientQuery<'_> {
     pub(super) async fn ids(&self, node: &Node) -> Result<Vec<String>, Unanswered> {
         let count = self.limit + 1;
         let ids = match (self.is_slow, self.is_lagging) {
-            (false, false) => self.first(node, count),
+            (false, false) => self.first(node, count).await,
             (false, true) => self.lagging(node).await?,
             (true, false) => self.slow(node, count).await,
             (true, true) => &self.slow(node, LIMIT_MAX + 1).await & &self.lagging(node).await?,
@@ -41,7 +44,39 @@ impl ClientQuery<'_> {
     }
 
     /// At least the first `count` sessions.
-    fn first(&self, node: &Node, count: usize) -> BTreeSet<String> {
+    async fn first(&self, node: &Node, count: usize) -> BTreeSet<String> {
+        let mut ids = in_place(|| self.first_registered(node, count));
+        if node.cluster.is_alone() {
+            return ids;
+        }
+        // This node has no handles for the clients of other nodes whose sessions end with their
+        // connections, or are outside its excerpts.
+        for shard in node.shards.iter() {
+            if let Some(state) = shard.home_state() {
+                let absent = state.absent_sessions().iter();
+                let absent = absent.filter(|(id, one)| self.finds(id, &one.owner));
+                ids.extend(absent.take(count).map(|(id, _)| id.to_owned()));
+            }
+            let mut found = 0;
+            let mut note = |session: &StoredSession| -> ControlFlow<()> {
+                let record = &session.record;
+                if self.finds(&record.client_id, &record.owner) {
+                    ids.insert(record.client_id.clone());
+                    found += 1;
+                }
+                if found < count {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            };
+            shard.visit_sessions(self.after, &mut note).await;
+        }
+        ids
+    }
+
+    /// The first `count` sessions among those with a handle on this node. Looks at all of them.
+    fn first_registered(&self, node: &Node, count: usize) -> BTreeSet<String> {
         let mut sessions = node.broker.registry.all();
         sessions.retain(|session| {
             let owner = session.owner.get().map_or("", |owner| owner);
@@ -53,20 +88,7 @@ impl ClientQuery<'_> {
             sessions.truncate(count);
         }
         let ids = sessions.iter().map(|session| session.client_id.to_string());
-        let mut ids: BTreeSet<String> = ids.collect();
-        // This node has no handles for the clients of other nodes whose sessions end with their
-        // connections, or are outside its excerpts.
-        if !node.cluster.is_alone() {
-            for state in node.shards.iter().filter_map(Shard::home_state) {
-                let absent = state.absent_sessions().iter();
-                let absent = absent.filter(|(id, one)| self.finds(id, &one.owner));
-                ids.extend(absent.take(count).map(|(id, _)| id.to_owned()));
-                let stored = state.sessions().map(|session| &session.record);
-                let stored = stored.filter(|one| self.finds(&one.client_id, &one.owner));
-                ids.extend(stored.take(count).map(|one| one.client_id.clone()));
-            }
-        }
-        ids
+        ids.collect()
     }
 
     async fn lagging(&self, node: &Node) -> Result<BTreeSet<String>, Unanswered> {
