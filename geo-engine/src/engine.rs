@@ -119,6 +119,8 @@ pub struct GeoEngine {
     unplaced: BTreeMap<Box<str>, TrackedDevice>,
     /// Devices that another shard has taken over or is about to take over.
     released: BTreeMap<Box<str>, Released>,
+    /// The devices in `released` whose state is still here. The others stay there for ever.
+    leaving: BTreeSet<Box<str>>,
     /// The nodes in the devices' carriers.
     runs: Runs,
     proximity: Option<Proximity>,
@@ -152,6 +154,7 @@ impl GeoEngine {
             holds: BTreeSet::new(),
             unplaced: BTreeMap::new(),
             released: BTreeMap::new(),
+            leaving: BTreeSet::new(),
             runs: Runs::default(),
             proximity: None,
             fence_change: None,
@@ -318,7 +321,7 @@ impl GeoEngine {
         if let Some(tracked) = self.devices.remove(device) {
             self.unlist(device, &tracked);
         }
-        self.released.remove(device);
+        self.remove_released(device);
         self.unplaced.remove(device);
         self.positions.remove(device);
     }
@@ -405,7 +408,7 @@ impl GeoEngine {
         if let Some(replaced) = replaced {
             self.unlist(device, &replaced);
         }
-        self.released.remove(device);
+        self.remove_released(device);
         self.unplaced.remove(device);
         self.schedule(device);
         Ok(())

@@ -8,6 +8,7 @@ impl GeoEngine {
     /// Panics if the indexes disagree with the states of the devices. Looks at all devices.
     pub fn check(&self) {
         self.positions.check();
+        self.check_leaving();
         let mut runs = Runs::default();
         for (device, tracked) in &self.devices {
             let device = device.as_str();

@@ -179,6 +179,7 @@ impl GeoEngine {
                 state: Some(tracked.device.to_bytes()),
             };
             self.released.insert(device.into(), released);
+            self.leaving.insert(device.into());
         }
         true
     }
@@ -219,7 +220,7 @@ impl GeoEngine {
             moves,
             ..TrackedDevice::from_bytes(state)?
         };
-        self.released.remove(device);
+        self.remove_released(device);
         self.restore_device(device, &state.to_bytes())?;
         Ok(true)
     }
@@ -233,6 +234,7 @@ impl GeoEngine {
             .and_then(|released| released.state.take())
             .is_some();
         if is_new {
+            self.leaving.remove(device);
             self.positions.remove(device);
         }
         is_new
@@ -264,11 +266,18 @@ impl GeoEngine {
 
     /// The devices that were released here and not yet confirmed by their new shard, sorted.
     pub fn leaving_devices(&self) -> impl Iterator<Item = &str> {
-        let leaving = self
-            .released
-            .iter()
-            .filter(|(_, released)| released.state.is_some());
-        leaving.map(|(device, _)| &**device)
+        self.leaving.iter().map(|device| &**device)
+    }
+
+    /// Panics if the list of the leaving devices disagrees with the records of the releases.
+    pub(super) fn check_leaving(&self) {
+        let with_state = self.released.iter().filter(|(_, one)| one.state.is_some());
+        assert!(with_state.map(|(device, _)| device).eq(&self.leaving));
+    }
+
+    pub(super) fn remove_released(&mut self, device: &str) {
+        self.released.remove(device);
+        self.leaving.remove(device);
     }
 
     pub(super) fn restore_released(
@@ -283,6 +292,7 @@ impl GeoEngine {
         self.remove_device(device);
         if let Some(state) = state {
             self.positions.put(device, &state.region, &state.last);
+            self.leaving.insert(device.into());
         }
         self.released.insert(device.into(), released);
         Ok(())
@@ -387,6 +397,10 @@ mod tests {
                 .restore_device("d", &state)
                 .expect("what was written");
             assert_eq!(restored.residence("d"), engine.residence("d"));
+            for one in [&engine, &restored] {
+                one.check_leaving();
+                assert_eq!(one.leaving_devices().count(), usize::from(!is_settled));
+            }
             assert_eq!(restored.positions().len(), engine.positions().len());
             assert_eq!(restored.device_state("d"), Some(state));
         }
