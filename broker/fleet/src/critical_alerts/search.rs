@@ -134,8 +134,7 @@ impl ShardSearch {
             (alert.event_id.clone(), record)
         };
         while !self.found.is_empty() {
-            // New records are never displaced, so a part must leave room for the open alarms.
-            let count = self.found.len().min(OF_DEVICE_MAX / 2);
+            let count = part_length(&self.found);
             let part = self.found[..count].iter().map(record).collect();
             node.table(Scope::cluster()).insert_all_new(part).await?;
             take_back_erased(node, shard, &self.found[..count]).await?;
@@ -149,6 +148,12 @@ impl ShardSearch {
         self.unstored = 0;
         Ok(())
     }
+}
+
+/// How many of the first alerts are stored together.
+fn part_length(found: &[(Offset, Alert)]) -> usize {
+    // New records are never displaced, so a part must leave room for the open alarms.
+    found.len().min(OF_DEVICE_MAX / 2)
 }
 
 /// Removes the records whose alerts were erased since they were read. That erasure may have missed
@@ -204,5 +209,28 @@ fn new_alert(event: &log::Event) -> Option<&Alert> {
         Body::Alert(alert) => Some(alert),
         Body::Correction(correction) if correction.before.is_none() => correction.alert.as_ref(),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first part of 200 alerts, which so many devices have raised in turn.
+    fn first_part(devices: u64) -> usize {
+        let found = |number: u64| {
+            let alert = Alert {
+                device: format!("van-{}", number % devices),
+                ..Default::default()
+            };
+            (Offset(number), alert)
+        };
+        let found: Vec<_> = (0..200).map(found).collect();
+        part_length(&found)
+    }
+
+    #[test]
+    fn a_part_has_many_alerts_but_takes_only_half_of_the_room_of_a_device() {
+        assert_eq!([1, 2, 200].map(first_part), [10, 20, 50]);
     }
 }
