@@ -32,6 +32,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const READ_MAX: usize = 256;
 /// Events of one shard in one turn. The next leader reads at most twice as many again.
 const TURN_EVENTS_MAX: u64 = 50_000;
+/// Alerts that are stored together. Each part reads all records, and waits for the meta group.
+const PART_MAX: usize = 50;
 
 /// The progress in one shard. It is a time, because a restored cluster uses offsets again.
 #[derive(Serialize, Deserialize)]
@@ -152,8 +154,16 @@ impl ShardSearch {
 
 /// How many of the first alerts are stored together.
 fn part_length(found: &[(Offset, Alert)]) -> usize {
-    // New records are never displaced, so a part must leave room for the open alarms.
-    found.len().min(OF_DEVICE_MAX / 2)
+    let mut of_devices: BTreeMap<&str, usize> = BTreeMap::new();
+    for (at, (_, alert)) in found.iter().take(PART_MAX).enumerate() {
+        let count = of_devices.entry(alert.device.as_str()).or_default();
+        // New records are never displaced, so a part must leave room for the open alarms.
+        if *count == OF_DEVICE_MAX / 2 {
+            return at;
+        }
+        *count += 1;
+    }
+    found.len().min(PART_MAX)
 }
 
 /// Removes the records whose alerts were erased since they were read. That erasure may have missed
