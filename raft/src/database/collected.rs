@@ -273,6 +273,17 @@ impl Database {
         (groups.iter()).try_for_each(|group| self.take_turn(group, rows).map(drop))
     }
 
+    /// The regular write of the thread. It leaves a group that another thread is writing for the
+    /// next time: to wait for it would end the pauses of that write.
+    fn write_free_groups(&self) -> io::Result<()> {
+        for group in self.collected.all() {
+            if let Some(mut turn) = group.turn.try_lock() {
+                self.write_waiting(&group, &mut turn, RowWrite::PacedWhenDue)?;
+            }
+        }
+        Ok(())
+    }
+
     /// A snapshot of the store that has the states of all groups as they were at one moment.
     pub(crate) fn moment(&self) -> io::Result<Snapshot<'_>> {
         Ok(self.common_moment(&self.collected.all(), RowWrite::Now)?.0)
@@ -439,12 +450,12 @@ impl StateWriter {
             loop {
                 let is_last = woken.recv_timeout(WRITE_INTERVAL);
                 let is_last = is_last == Err(RecvTimeoutError::Disconnected);
-                let rows = match is_last {
-                    true => RowWrite::Now,
-                    false => RowWrite::PacedWhenDue,
+                let outcome = match is_last {
+                    true => written.write_all_collected(),
+                    false => written.write_free_groups(),
                 };
                 // The store has reported its failure, and each later write returns it.
-                if written.write_all(rows).is_err() || is_last {
+                if outcome.is_err() || is_last {
                     return;
                 }
             }

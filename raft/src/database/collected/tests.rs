@@ -428,6 +428,22 @@ fn the_thread_writes_all_due_rows() {
 }
 
 #[test]
+fn the_thread_passes_a_group_that_another_thread_is_writing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    let collected = &storage.inner.collected;
+    let busy = collected.of("a");
+    let _turn = busy.lock_turn();
+    change(&storage, "b", |writes| writes.put(b"van", b"state"));
+    let begun = Instant::now();
+    while collected.bytes.load(Ordering::Relaxed) > 0 {
+        assert!(collected.has_time_for(&busy), "the thread ends the pauses");
+        assert!(begun.elapsed() < Duration::from_secs(30), "they stay");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
 fn a_write_makes_no_pause_while_a_reader_waits_or_changes_pile_up() {
     let folder = tempfile::tempdir().expect("a folder");
     let storage = open_deferring(&folder);
