@@ -113,19 +113,22 @@ impl RetainedQuota {
         if !is_short && max.is_none() {
             return Some(Ok(None));
         }
-        match home_of(message, shards).replica() {
-            Some(state) => {
+        let by_topic = || {
+            home_of(message, shards).replica().map(|state| {
                 let there = state.retained_message(&message.topic);
                 let there = there.map(|there| (&*there.publisher_user, there.payload.len() as u64));
-                if let Some(decided) = decide_by_topic(message, there, is_short) {
-                    return Some(decided);
-                }
-            }
+                decide_by_topic(message, there, is_short)
+            })
+        };
+        match by_topic() {
+            Some(Some(decided)) => return Some(decided),
             None if is_short => return None,
-            None => {}
+            Some(None) | None => {}
         }
-        match max {
-            Some(max) => self.reserve_by_bounds(message, max, shards),
+        match max.map(|max| self.reserve_by_bounds(message, max, shards)) {
+            // The count may include a message to this topic that was applied meanwhile.
+            Some(Some(Err(OverQuota))) => by_topic().flatten().or(Some(Err(OverQuota))),
+            Some(reservation) => reservation,
             None => Some(Ok(None)),
         }
     }
@@ -221,9 +224,7 @@ impl RetainedQuota {
                 return Ok(reservation);
             }
         }
-        let there = ask_for_topic(message, shards).await?;
-        let there = (there.topic_user.as_deref()).map(|user| (user, there.topic_bytes));
-        if let Some(decided) = decide_by_topic(message, there, self.memory.is_short()) {
+        if let Some(decided) = self.decide_by_question(message, shards).await? {
             return Ok(decided);
         }
         let Some(max) = max else {
@@ -249,10 +250,23 @@ impl RetainedQuota {
         // Another message may have got the place meanwhile, and the count may include its topic.
         let topic = &message.topic;
         if count >= max && !self.usage.lock().under_way.is_granted(&user, topic) {
-            return Ok(Err(OverQuota));
+            drop(room);
+            let decided = self.decide_by_question(message, shards).await?;
+            return Ok(decided.unwrap_or(Err(OverQuota)));
         }
         self.usage.lock().under_way.grant(&user, topic);
         Ok(Ok(Some(room)))
+    }
+
+    /// Asks the shard of the topic for its message: see [`decide_by_topic`].
+    async fn decide_by_question(
+        &self,
+        message: &RoutedMessage,
+        shards: &Shards,
+    ) -> Result<Option<Reservation>, Unanswered> {
+        let there = ask_for_topic(message, shards).await?;
+        let there = (there.topic_user.as_deref()).map(|user| (user, there.topic_bytes));
+        Ok(decide_by_topic(message, there, self.memory.is_short()))
     }
 
     /// Renews the bounds, unless another caller has just done so.

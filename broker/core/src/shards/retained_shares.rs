@@ -77,8 +77,19 @@ struct ShareUsage {
     added: HashMap<Arc<str>, u64>,
     /// The topics that have added to `added`, each with its tenant and its largest message. A
     /// shard does not show such a message while it is under way.
-    added_topics: HashMap<TopicName, (Arc<str>, u64)>,
+    added_topics: TopicBytes,
+    /// While the shards count, the same for the time before. `used` still has these messages.
+    earlier_topics: TopicBytes,
     counted: Option<Instant>,
+}
+
+type TopicBytes = HashMap<TopicName, (Arc<str>, u64)>;
+
+impl ShareUsage {
+    fn begin_count(&mut self) {
+        self.added.clear();
+        self.earlier_topics = std::mem::take(&mut self.added_topics);
+    }
 }
 
 impl RetainedShares {
@@ -122,18 +133,19 @@ impl RetainedShares {
             _ => 0,
         };
         let mut usage = self.usage.lock();
-        let accepted_bytes = match usage.added_topics.get(&message.topic) {
-            Some((name, bytes)) if *name == tenant.name => *bytes,
-            _ => 0,
+        let beyond = |topics: &TopicBytes| match topics.get(&message.topic) {
+            Some((name, bytes)) if *name == tenant.name => whole_bytes.saturating_sub(*bytes),
+            _ => whole_bytes,
         };
-        let bytes = whole_bytes.saturating_sub(stored_bytes.max(accepted_bytes));
+        let bytes = beyond(&usage.added_topics).min(whole_bytes.saturating_sub(stored_bytes));
         if bytes == 0 {
             return true;
         }
+        let new_bytes = beyond(&usage.earlier_topics).min(bytes);
         let used = usage.used.entry(Arc::clone(&tenant.name)).or_default();
-        let has_room = *used + bytes <= self.bytes_max;
+        let has_room = new_bytes == 0 || *used + new_bytes <= self.bytes_max;
         if has_room {
-            *used += bytes;
+            *used += new_bytes;
             *usage.added.entry(Arc::clone(&tenant.name)).or_default() += bytes;
             let accepted = (Arc::clone(&tenant.name), whole_bytes);
             usage.added_topics.insert(message.topic.detach(), accepted);
@@ -163,11 +175,7 @@ impl RetainedShares {
         if self.is_newer_than(COUNT_INTERVAL) {
             return;
         }
-        {
-            let mut usage = self.usage.lock();
-            usage.added.clear();
-            usage.added_topics = HashMap::new();
-        }
+        self.usage.lock().begin_count();
         let mut asked = Vec::new();
         for shard in shards.iter() {
             let answer = shards.ask(shard, &self.question, (), Respondent::Replica);
@@ -178,6 +186,7 @@ impl RetainedShares {
         answers.retain(|shard, _| !shards.get(*shard).is_removed());
         let mut usage = self.usage.lock();
         (usage.used, usage.counted) = (usage.added.clone(), Some(runtime::now()));
+        usage.earlier_topics = HashMap::new();
         for (tenant, bytes) in answers.values().flat_map(|answer| &answer.by_tenant) {
             *usage.used.entry(tenant.as_str().into()).or_default() += bytes;
         }
@@ -217,5 +226,7 @@ mod tests {
         };
         assert_eq!([("a", 500), ("a", 900), ("a", 1)].map(take), [true; 3]);
         assert_eq!([("a", 1100), ("b", 1)].map(take), [false; 2]);
+        shares.usage.lock().begin_count();
+        assert_eq!([("a", 900), ("a", 1100)].map(take), [true, false]);
     }
 }
