@@ -52,25 +52,22 @@ impl ClientQuery<'_> {
         // This node has no handles for the clients of other nodes whose sessions end with their
         // connections, or are outside its excerpts.
         for shard in node.shards.iter() {
-            if let Some(state) = shard.home_state() {
-                let absent = state.absent_sessions().iter();
-                let absent = absent.filter(|(id, one)| self.finds(id, &one.owner));
-                ids.extend(absent.take(count).map(|(id, _)| id.to_owned()));
-            }
-            let mut found = 0;
-            let mut note = |session: &StoredSession| -> ControlFlow<()> {
-                let record = &session.record;
-                if self.finds(&record.client_id, &record.owner) {
-                    ids.insert(record.client_id.clone());
-                    found += 1;
+            let mut note = |found: &mut usize, id: &str, owner: &str| {
+                if self.finds(id, owner) {
+                    ids.insert(id.to_owned());
+                    *found += 1;
                 }
-                if found < count {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
+                match *found < count {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
                 }
             };
-            shard.visit_sessions(self.after, &mut note).await;
+            let (mut absent, mut stored) = (0, 0);
+            let mut visit = |id: &str, one: &v1::SessionHeading| note(&mut absent, id, &one.owner);
+            shard.visit_absent_sessions(self.after, &mut visit).await;
+            let mut visit =
+                |one: &StoredSession| note(&mut stored, &one.record.client_id, &one.record.owner);
+            shard.visit_sessions(self.after, &mut visit).await;
         }
         ids
     }

@@ -108,11 +108,32 @@ impl Shard {
         after: &str,
         visit: &mut (dyn FnMut(&StoredSession) -> ControlFlow<()> + Send),
     ) -> bool {
+        self.visit_pages(after, |state, after| stored_page(state, after, visit))
+            .await
+    }
+
+    /// The same for the sessions of which this node has only the client id and the heading.
+    pub async fn visit_absent_sessions(
+        &self,
+        after: &str,
+        visit: &mut (dyn FnMut(&str, &v1::SessionHeading) -> ControlFlow<()> + Send),
+    ) -> bool {
+        let page = |state: &ShardState, after: &str| {
+            let headings = state.absent_sessions().after(after);
+            last_of_page(headings.map(|(id, heading)| (id, visit(id, heading))))
+        };
+        self.visit_pages(after, page).await
+    }
+
+    /// `visit_page` returns the client id after which the visit goes on.
+    async fn visit_pages(
+        &self,
+        after: &str,
+        mut visit_page: impl FnMut(&ShardState, &str) -> Option<String>,
+    ) -> bool {
         let mut after = after.to_owned();
         loop {
-            let page = self
-                .home_state()
-                .map(|state| visit_page(&state, &after, visit));
+            let page = self.home_state().map(|state| visit_page(&state, &after));
             match page {
                 Some(Some(last)) => after = last,
                 Some(None) => return true,
@@ -123,21 +144,19 @@ impl Shard {
     }
 }
 
-/// Returns the client id after which the visit goes on.
-fn visit_page(
+fn stored_page(
     state: &ShardState,
     after: &str,
     visit: &mut (dyn FnMut(&StoredSession) -> ControlFlow<()> + Send),
 ) -> Option<String> {
-    for (at, session) in state.sessions_after(after).enumerate() {
-        if visit(session).is_break() {
-            break;
-        }
-        if at + 1 == VISITED_MAX {
-            return Some(session.record.client_id.clone());
-        }
-    }
-    None
+    let sessions = state.sessions_after(after);
+    last_of_page(sessions.map(|session| (session.record.client_id.as_str(), visit(session))))
+}
+
+/// Makes the visits of one page. Returns its last client id, if it is full and no visit breaks.
+fn last_of_page<'a>(visits: impl Iterator<Item = (&'a str, ControlFlow<()>)>) -> Option<String> {
+    let mut unbroken = visits.take_while(|(_, flow)| flow.is_continue());
+    unbroken.nth(VISITED_MAX - 1).map(|(id, _)| id.to_owned())
 }
 
 impl Shards {
@@ -250,11 +269,11 @@ mod tests {
             visited.push(session.record.client_id.clone());
             ControlFlow::Continue(())
         };
-        let last = visit_page(&state, "", &mut note).expect("a full page");
-        assert_eq!(visit_page(&state, &last, &mut note), None);
+        let last = stored_page(&state, "", &mut note).expect("a full page");
+        assert_eq!(stored_page(&state, &last, &mut note), None);
         assert_eq!(visited, ids);
         assert_eq!(
-            visit_page(&state, "", &mut |_| ControlFlow::Break(())),
+            stored_page(&state, "", &mut |_| ControlFlow::Break(())),
             None
         );
     }

@@ -153,10 +153,10 @@ fn count_sessions(registry: &Registry, shards: &Shards) -> (usize, usize) {
     let mut offline = known.iter().filter(|it| !it.is_connected()).count();
     // A node without a replica has only the headings of the sessions.
     for shard in shards.iter() {
-        for (_, session) in shard.state.lock().absent_sessions().iter() {
-            all += usize::from(session.is_persistent);
-            offline += usize::from(session.node.is_none());
-        }
+        let state = shard.state.lock();
+        let (persistent, _) = state.absent_sessions().persistent("");
+        all += persistent;
+        offline += state.absent_sessions().offline();
     }
     (all, offline)
 }

@@ -4,6 +4,7 @@
 //! they have no timers.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use meridian_proto::cluster::v1::{ExcerptRow, SessionHeading, excerpt_row::Content};
 use prost::Message as _;
@@ -20,6 +21,7 @@ use crate::message::MessageTotals;
 #[derive(Debug, Default)]
 pub struct AbsentSessions {
     by_client: BTreeMap<Box<str>, SessionHeading>,
+    offline: usize,
     persistent: usize,
     persistent_of: BTreeMap<String, usize>,
 }
@@ -28,6 +30,19 @@ impl AbsentSessions {
     /// The headings by client id, in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &SessionHeading)> {
         self.by_client.iter().map(|(id, heading)| (&**id, heading))
+    }
+
+    /// The same for the client ids that come after `client_id`.
+    pub fn after(&self, client_id: &str) -> impl Iterator<Item = (&str, &SessionHeading)> {
+        let later = (Bound::Excluded(client_id), Bound::Unbounded);
+        let headings = self.by_client.range::<str, _>(later);
+        headings.map(|(id, heading)| (&**id, heading))
+    }
+
+    /// The number of sessions whose client is connected to no node.
+    #[must_use]
+    pub fn offline(&self) -> usize {
+        self.offline
     }
 
     /// The number of all persistent sessions, and of those of `owner`.
@@ -44,6 +59,7 @@ impl AbsentSessions {
     }
 
     fn insert(&mut self, client_id: &str, heading: SessionHeading) {
+        self.offline += usize::from(heading.node.is_none());
         if heading.is_persistent {
             self.persistent += 1;
             *self.persistent_of.entry(heading.owner.clone()).or_default() += 1;
@@ -52,10 +68,11 @@ impl AbsentSessions {
     }
 
     fn remove(&mut self, client_id: &str) {
-        if let Some(old) = self
-            .by_client
-            .remove(client_id)
-            .filter(|old| old.is_persistent)
+        let Some(old) = self.by_client.remove(client_id) else {
+            return;
+        };
+        self.offline -= usize::from(old.node.is_none());
+        if old.is_persistent
             && let Some(count) = self.persistent_of.get_mut(&old.owner)
         {
             self.persistent -= 1;
@@ -232,5 +249,31 @@ impl StoredSession {
             }
             SessionRow::Record | SessionRow::Orphans(_) | SessionRow::Will(_) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_follow_the_headings_that_come_and_go() {
+        let mut absent = AbsentSessions::default();
+        for (id, node, is_persistent) in
+            [("a", None, true), ("b", Some(1), true), ("c", None, false)]
+        {
+            let heading = SessionHeading {
+                node,
+                is_persistent,
+                ..Default::default()
+            };
+            absent.insert(id, heading);
+        }
+        assert_eq!((absent.offline(), absent.persistent("")), (2, (2, 2)));
+        assert!(absent.after("a").map(|(id, _)| id).eq(["b", "c"]));
+        for id in ["b", "c", "unknown"] {
+            absent.remove(id);
+        }
+        assert_eq!((absent.offline(), absent.persistent("")), (1, (1, 1)));
     }
 }
