@@ -1,13 +1,24 @@
-//! Cost of one command in `apply`.
+//! Cost of one command on a replica: decoding its entry, and `apply`.
 #![allow(missing_docs, reason = "the macro makes a public function")]
 
+use std::f64::consts::TAU;
 use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use meridian_shard::log::command::Body;
-use meridian_shard::log::{self};
-use meridian_shard::{FenceCatalog, ShardState, Writes};
+use fastrand::Rng;
+use meridian_shard::history::DEFAULT_RULES;
+use meridian_shard::log::{self, command::Body};
+use meridian_shard::{FenceCatalog, MemoryStore, ShardState, Writes};
+use prost::Message as _;
+
+/// The fleet of `bench/fleet-day`, whose states do not fit into the cache of a processor.
+const DEVICES: usize = 50_000;
+const INTERVAL_MS: i64 = 10_000;
+const FENCES: u32 = 333;
+/// The commands that a region of that fleet gets in one batch tick.
+const ENTRY_COMMANDS: usize = 40;
+const STEP_DEGREES: f64 = 0.001;
 
 /// Discards all writes, so that only `apply` is measured.
 struct Nowhere;
@@ -25,117 +36,188 @@ impl Writes for Nowhere {
     fn purge_events_below(&mut self, _offset: u64) {}
 }
 
-fn shard(fences: u32) -> ShardState {
-    let mut state = ShardState::restore(
-        "s",
-        FenceCatalog::default(),
-        &meridian_shard::MemoryStore::default(),
-    );
-    let fence = |number: u32| log::FenceRecord {
-        id: format!("f{number}"),
-        feature_json: format!(
-            r#"{{"type":"Feature","id":"f{number}","properties":{{"radius_m":300}},"geometry":{{"type":"Point","coordinates":[{},{}]}}}}"#,
-            24.0 + f64::from(number % 100) * 0.02,
-            60.0 + f64::from(number / 100) * 0.02
-        ),
-        rev: 1,
-        extended: true,
+fn shard(random: &mut Rng) -> ShardState {
+    let settings = log::Settings {
+        min_distance_m: 50.0,
+        max_silence_ms: Some(300_000),
+        max_speed_mps: Some(100.0),
+        max_future_ms: i64::MAX,
+        offline_after_leaving_ms: Some(30_000),
+        stops: Some(log::StopRules {
+            radius_m: 50.0,
+            after_ms: 300_000,
+        }),
+        history: Some(DEFAULT_RULES),
+        infers_unseen: true,
+        staggers_blocks: true,
+        uses_long_ids: true,
+        ..Default::default()
+    };
+    let fence = |number: u32| {
+        let Vehicle { lat, lon, .. } = Vehicle::anywhere(random);
+        let geometry = format!(r#"{{"type":"Point","coordinates":[{lon},{lat}]}}"#);
+        let fields = format!(r#""properties":{{"radius_m":300}},"geometry":{geometry}"#);
+        log::FenceRecord {
+            id: format!("f{number}"),
+            feature_json: format!(r#"{{"type":"Feature","id":"f{number}",{fields}}}"#),
+            rev: 1,
+            extended: true,
+        }
     };
     let put = log::PutFences {
         revision: 1,
-        upserts: (0..fences).map(fence).collect(),
-        removes: vec![],
+        upserts: (0..FENCES).map(fence).collect(),
         replace_all: true,
-        seed: false,
+        ..Default::default()
     };
-    state.apply(
-        entry(1, vec![Body::PutFences(put)]),
-        &mut Nowhere,
-        &mut Vec::new(),
-    );
+    let mut state = ShardState::restore("r0", FenceCatalog::default(), &MemoryStore::default());
+    let commands = [Body::Settings(settings), Body::PutFences(put)].map(command);
+    apply(&mut state, entry(1, commands.into()));
     state
 }
 
-fn entry(at_ms: i64, bodies: Vec<Body>) -> log::Entry {
-    log::Entry {
+fn command(body: Body) -> log::Command {
+    log::Command {
+        body: Some(body),
+        connection: None,
+    }
+}
+
+fn entry(at_ms: i64, commands: Vec<log::Command>) -> Bytes {
+    let entry = log::Entry {
         proposed_at_ms: at_ms,
-        commands: bodies
-            .into_iter()
-            .map(|body| log::Command {
-                body: Some(body),
-                ..Default::default()
-            })
-            .collect(),
+        commands,
+        ..Default::default()
+    };
+    entry.encode_to_vec().into()
+}
+
+fn apply(state: &mut ShardState, bytes: Bytes) {
+    let mut entry = log::Entry {
+        commands: Vec::with_capacity(ENTRY_COMMANDS),
+        ..Default::default()
+    };
+    entry.merge(bytes).unwrap();
+    black_box(state.apply(entry, &mut Nowhere, &mut Vec::new()));
+}
+
+fn message(topic: String, publisher: &str, received_ms: i64) -> log::Message {
+    log::Message {
+        topic,
+        payload: Bytes::from_static(&[b'x'; 100]),
+        qos: 1,
+        publisher: publisher.into(),
+        received_ms,
         ..Default::default()
     }
 }
 
-/// A fix that is always reported: each device moves 100 m a step, through the fences.
-fn fixes(step: i64, device: i64) -> Body {
-    let fix = log::Fix {
-        ts_ms: 10_000 * step,
-        lat_e7: i32::try_from(600_000_000 + device * 20_000).unwrap(),
-        lon_e7: i32::try_from(240_000_000 + (step % 1000) * 18_000).unwrap(),
-        ..Default::default()
-    };
-    let raw = log::Message {
-        topic: format!("gps/s/d{device}/position"),
-        payload: Bytes::from_static(&[b'x'; 100]),
-        qos: 1,
-        ..Default::default()
-    };
-    Body::Fixes(log::Fixes {
-        device: format!("d{device}"),
-        region: "s".into(),
-        fixes: vec![fix],
-        raw: Some(raw),
-        ..Default::default()
-    })
+struct Vehicle {
+    lat: f64,
+    lon: f64,
+    course: f64,
 }
 
-fn publish() -> Body {
-    let message = log::Message {
-        topic: "a/b/c".into(),
-        payload: Bytes::from_static(&[b'x'; 100]),
-        qos: 1,
-        ..Default::default()
-    };
-    Body::Publish(log::Publish {
-        message: Some(message),
-        once: None,
-        lead: None,
-    })
+impl Vehicle {
+    fn anywhere(random: &mut Rng) -> Self {
+        Vehicle {
+            lat: 40.0 + 0.4 * random.f64(),
+            lon: 0.5 * random.f64(),
+            course: TAU * random.f64(),
+        }
+    }
+
+    /// The next fix, which passes the movement filter.
+    fn drive(&mut self, ts_ms: i64, random: &mut Rng) -> log::Fix {
+        self.course = (self.course + 0.6 * (random.f64() - 0.5)).rem_euclid(TAU);
+        self.lat += STEP_DEGREES * self.course.cos();
+        self.lon += STEP_DEGREES * self.course.sin();
+        log::Fix {
+            ts_ms,
+            lat_e7: (self.lat * 1e7) as i32,
+            lon_e7: (self.lon * 1e7) as i32,
+            speed_mps: Some(12.0),
+            course_deg: Some(self.course.to_degrees().floor()),
+            ..Default::default()
+        }
+    }
 }
 
-fn apply(criterion: &mut Criterion) {
-    const BATCH: i64 = 256;
-    let mut group = criterion.benchmark_group("apply, 256 commands an entry");
-    group.throughput(criterion::Throughput::Elements(256));
-    let mut state = shard(0);
+/// Vehicles that send one after the other.
+struct Fleet {
+    vehicles: Vec<Vehicle>,
+    sent: usize,
+    random: Rng,
+}
+
+impl Fleet {
+    fn now_ms(&self) -> i64 {
+        1_800_000_000_000 + self.sent as i64 * INTERVAL_MS / DEVICES as i64
+    }
+
+    fn next_command(&mut self) -> log::Command {
+        let (number, now_ms) = (self.sent % DEVICES, self.now_ms());
+        self.sent += 1;
+        let device = format!("vehicle-{number}");
+        let fixes = log::Fixes {
+            device: device.clone(),
+            region: "r0".into(),
+            fixes: vec![self.vehicles[number].drive(now_ms, &mut self.random)],
+            raw: Some(message(
+                format!("gps/r0/{device}/position"),
+                &device,
+                now_ms,
+            )),
+            carrier: Some(log::Carrier {
+                node: 1,
+                boot: 1,
+                connection: number as u64,
+            }),
+            heard: true,
+            report_every_exit: true,
+            compare_all_neighbours: true,
+            ..Default::default()
+        };
+        command(Body::Fixes(fixes))
+    }
+
+    fn next_entry(&mut self) -> Bytes {
+        let commands = (0..ENTRY_COMMANDS).map(|_| self.next_command()).collect();
+        entry(self.now_ms(), commands)
+    }
+}
+
+fn commands(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("apply");
+    group.throughput(criterion::Throughput::Elements(ENTRY_COMMANDS as u64));
+    let mut random = Rng::with_seed(1);
+    let mut state = shard(&mut random);
+    let publish = command(Body::Publish(log::Publish {
+        message: Some(message("a/b/c".into(), "client", 1)),
+        ..Default::default()
+    }));
+    let publishes = entry(1, vec![publish; ENTRY_COMMANDS]);
     group.bench_function("publish of 100 bytes", |bencher| {
-        bencher.iter_batched(
-            || entry(1, (0..BATCH).map(|_| publish()).collect()),
-            |entry| state.apply(entry, &mut Nowhere, &mut Vec::new()),
-            BatchSize::SmallInput,
-        );
+        bencher.iter(|| apply(&mut state, publishes.clone()));
     });
-    let mut state = shard(1000);
-    let mut step = 0;
-    group.bench_function("moving fix, 1,000 fences", |bencher| {
+    let mut fleet = Fleet {
+        vehicles: Vec::from_iter((0..DEVICES).map(|_| Vehicle::anywhere(&mut random))),
+        sent: 0,
+        random,
+    };
+    // The first fix of a device costs more than later ones.
+    while fleet.sent < DEVICES {
+        apply(&mut state, fleet.next_entry());
+    }
+    group.bench_function("fix of a fleet", |bencher| {
         bencher.iter_batched(
-            || {
-                step += 1;
-                entry(
-                    10_000 * step,
-                    (0..BATCH).map(|device| fixes(step, device)).collect(),
-                )
-            },
-            |entry| state.apply(entry, &mut Nowhere, &mut Vec::new()),
-            BatchSize::SmallInput,
+            || fleet.next_entry(),
+            |entry| apply(&mut state, entry),
+            BatchSize::PerIteration,
         );
     });
     group.finish();
 }
 
-criterion_group!(benches, apply);
+criterion_group!(benches, commands);
 criterion_main!(benches);
