@@ -125,12 +125,12 @@ impl RetainedQuota {
             None if is_short => return None,
             Some(None) | None => {}
         }
-        match max.map(|max| self.reserve_by_bounds(message, max, shards)) {
-            // The count may include a message to this topic that was applied meanwhile.
-            Some(Some(Err(OverQuota))) => by_topic().flatten().or(Some(Err(OverQuota))),
-            Some(reservation) => reservation,
-            None => Some(Ok(None)),
-        }
+        let Some(max) = max else {
+            return Some(Ok(None));
+        };
+        let reservation = self.reserve_by_bounds(message, max, shards)?;
+        // The count may include a message to this topic that was applied meanwhile.
+        Some(reservation.or_else(|over| by_topic().flatten().unwrap_or(Err(over))))
     }
 
     fn reserve_by_bounds(
