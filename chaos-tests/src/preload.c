@@ -11,7 +11,7 @@
  * Clock: shifts the wall clock by an offset in the shared page.
  *
  * Affects only files below MERIDIAN_CHAOS_DATA. Makes system calls directly, so it need not look up
- * the functions that it replaces. Writes by C's stdio (the engine's diagnostic LOG), mmap, link,
+ * the functions that it replaces. Writes by C's stdio (the engine's diagnostic LOG), mmap,
  * mkdir and rmdir are not intercepted.
  */
 #define _GNU_SOURCE
@@ -240,6 +240,14 @@ int open(const char *path, int flags, ...) { OPEN(AT_FDCWD) }
 int open64(const char *path, int flags, ...) { OPEN(AT_FDCWD) }
 int openat(int folder, const char *path, int flags, ...) { OPEN(folder) }
 int openat64(int folder, const char *path, int flags, ...) { OPEN(folder) }
+
+/* The new name counts as a new file, which has no data until it is synced under that name. */
+int link(const char *from, const char *to) {
+    int kept = errno;
+    if (is_data(to) && syscall(SYS_faccessat, AT_FDCWD, to, F_OK) != 0) note("c %s\n", to);
+    errno = kept;
+    return (int)syscall(SYS_linkat, AT_FDCWD, from, AT_FDCWD, to, 0);
+}
 
 /* Links the file at `path`, if there is one, into the folder `saved_links`, so that a campaign can
  * restore its name. Returns the number of the change. */

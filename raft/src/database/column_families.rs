@@ -59,7 +59,7 @@ pub(crate) fn column_of(store: &DB, column: Family) -> ColumnFamilyRef<'_> {
         .expect("opened with all its column families")
 }
 
-fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
+pub(super) fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
     let mut options = Options::default();
     options.set_compression_type(if name == COLUMNS[Family::Log as usize] {
         DBCompressionType::None

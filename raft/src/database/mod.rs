@@ -24,6 +24,7 @@ pub(crate) mod sections;
 pub(crate) mod space;
 mod state_batches;
 pub(crate) mod succession;
+pub(crate) mod table_import;
 mod write_pace;
 pub(crate) mod writer;
 

@@ -102,16 +102,19 @@ pub(crate) fn unnamed_files(path: &Path, message: &str) -> String {
 }
 
 /// Finds tables with unreadable footers, as far as possible: a temporary store is asked to ingest
-/// each table. It refuses all of them, but an intact table with the error `WHOLE`.
+/// each table together with a missing file, so that it copies none. It refuses an intact table with
+/// the error `WHOLE`, or for the missing file if the table has come from a snapshot.
 fn damaged_tables(path: &Path) -> Vec<String> {
     const WHOLE: &str = "External file version not found";
+    const MISSING: &str = "missing.sst";
     let aside = std::env::temp_dir().join(format!("meridian-{:x}", crate::random::random()));
     let mut damaged = Vec::new();
     if let Ok(other) = DB::open_default(&aside) {
         damaged = files(path, ".sst");
         damaged.retain(|name| {
-            let taken = other.ingest_external_file(vec![path.join(name)]);
-            taken.is_err_and(|error| !error.to_string().contains(WHOLE))
+            let taken = other.ingest_external_file(vec![path.join(name), aside.join(MISSING)]);
+            let is_whole = |error: &str| error.contains(WHOLE) || error.contains(MISSING);
+            taken.is_err_and(|error| !is_whole(error.as_ref()))
         });
     }
     let _left = std::fs::remove_dir_all(aside);
@@ -160,6 +163,22 @@ mod tests {
         let names = files(path, "").into_iter();
         let names = names.filter(|name| !name.starts_with("LOG") && name != "LOCK");
         names.map(|name| (name.clone(), read(&name))).collect()
+    }
+
+    #[test]
+    fn only_the_damaged_one_of_two_imported_tables_is_named() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let options = rocksdb::Options::default();
+        for name in ["damaged.sst", "whole.sst"] {
+            let mut table = rocksdb::SstFileWriter::create(&options);
+            table.open(folder.path().join(name)).expect("created");
+            table.put(b"key", b"value").expect("added");
+            table.finish().expect("written");
+        }
+        let path = folder.path().join("damaged.sst");
+        let whole = std::fs::read(&path).expect("readable");
+        std::fs::write(&path, &whole[..whole.len() - 1]).expect("written");
+        assert_eq!(damaged_tables(folder.path()), ["damaged.sst"]);
     }
 
     #[test]

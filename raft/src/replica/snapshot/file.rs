@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use meridian_proto::raft::v1;
 use prost::Message as _;
 
@@ -206,7 +207,7 @@ impl SnapshotReader {
     /// The next chunk; `None` at the end, after the checksum was verified.
     pub(super) fn next(&mut self) -> io::Result<Option<v1::SnapshotRows>> {
         if let Some(rows) = self.sized()? {
-            let rows = v1::SnapshotRows::decode(&rows[..])
+            let rows = v1::SnapshotRows::decode(Bytes::from(rows))
                 .map_err(|error| self.damaged(&error.to_string()))?;
             if (rows.rows.iter()).any(|row| row.column as usize >= STATE_COLUMNS.len()) {
                 return Err(self.damaged("rows of an unknown kind"));

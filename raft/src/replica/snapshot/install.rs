@@ -2,7 +2,7 @@
 //! ends meanwhile.
 //!
 //! The store first records, synced, that the file is being installed. Then the old state is
-//! deleted, and the new one is written in batches, which a crash may leave half done. After a flush
+//! deleted, and the new one is written in parts, which a crash may leave half done. After a flush
 //! of everything the record is deleted. If the record is still there when the group is opened, the
 //! installation starts again from the file.
 
@@ -20,12 +20,13 @@ use super::file::{self, SnapshotReader, incoming_folder};
 use super::kept_sections::SnapshotSections;
 use crate::attachment::Attachment;
 use crate::database::changes::BatchChanges;
-use crate::database::keys::{ATTACHED, applied_key, installation_mark, prefix, prefix_end};
+use crate::database::keys::{ATTACHED, USER, applied_key, installation_mark, prefix, prefix_end};
+use crate::database::table_import::{ImportTarget, TableFormat, TableImport};
 use crate::database::writer::ColumnChange;
 use crate::database::{Family, STATE_COLUMNS};
 use crate::storage::Storage;
 
-/// Bytes of the new state that RocksDB may keep in memory before it writes tables.
+/// Bytes of journals and attachments that RocksDB may keep in memory before it writes tables.
 const UNFLUSHED_MAX: usize = 16 << 20;
 
 /// Whether the state of `group` is being replaced in a snapshot of the store.
@@ -95,6 +96,8 @@ pub(crate) fn finish_interrupted(storage: &Storage, group: &str) -> io::Result<(
             file = name,
             "Repeating the interrupted installation of a snapshot"
         );
+        // Otherwise each interrupted attempt would add an incomplete table.
+        remove_files_except(storage, group, Some(&name))?;
         replace(storage, group, &path)?;
     }
     remove_files(storage, group)
@@ -102,6 +105,10 @@ pub(crate) fn finish_interrupted(storage: &Storage, group: &str) -> io::Result<(
 
 /// Removes the received files of a group. None of them may be needed any more. Blocks.
 pub(crate) fn remove_files(storage: &Storage, group: &str) -> io::Result<()> {
+    remove_files_except(storage, group, None)
+}
+
+fn remove_files_except(storage: &Storage, group: &str, needed: Option<&str>) -> io::Result<()> {
     let own = file::file_prefix(group);
     let files = match std::fs::read_dir(incoming_folder(&storage.inner.path)) {
         Ok(files) => files,
@@ -110,7 +117,8 @@ pub(crate) fn remove_files(storage: &Storage, group: &str) -> io::Result<()> {
     };
     for left in files {
         let left = left?;
-        if left.file_name().to_string_lossy().starts_with(&own) {
+        let name = left.file_name().to_string_lossy().into_owned();
+        if name.starts_with(&own) && needed != Some(&name) {
             std::fs::remove_file(left.path())?;
         }
     }
@@ -174,32 +182,63 @@ fn write_rows(
 ) -> io::Result<v1::Applied> {
     let (inner, own) = (&storage.inner, prefix(group));
     let (mut reader, applied) = SnapshotReader::open(path)?;
+    let folder = incoming_folder(&inner.path);
+    std::fs::create_dir_all(&folder)?;
+    let target = ImportTarget {
+        store: inner,
+        path_prefix: &folder.join(file::file_prefix(group)),
+        flush: &|| storage.flush_state_of(group),
+    };
+    let formats = STATE_COLUMNS.map(TableFormat::of);
+    let mut imports = formats.each_ref().map(|it| TableImport::new(target, it));
     let mut unflushed = 0;
-    while let Some(rows) = reader.next()? {
-        let (mut batch, mut held) = (WriteBatch::default(), Vec::new());
-        let mut journal = BatchChanges::default();
-        for mut row in rows.rows {
-            unflushed += row.key.len() + row.value.len();
-            let column = STATE_COLUMNS[row.column as usize];
-            if column == Family::State && sections.take(&row, &mut journal)? {
-                continue;
+    while let Some(chunk) = reader.next()? {
+        let mut records = Vec::new();
+        for row in chunk.rows {
+            let column = row.column as usize;
+            if STATE_COLUMNS[column] == Family::Events || row.key.first() == Some(&USER) {
+                imports[column].put([&own[..], &row.key].concat(), &row.value)?;
+            } else {
+                unflushed += row.key.len() + row.value.len();
+                records.push(row);
             }
-            let key = [&own[..], &row.key].concat();
-            if column == Family::State && row.key.first() == Some(&ATTACHED) {
-                held.push((key.clone(), Arc::new(take_attachment(&mut row.value)?)));
-            }
-            batch.put_cf(&inner.column(column), key, &row.value);
         }
-        inner
-            .write_state(batch, &held, false)
-            .map_err(io::Error::other)?;
-        inner.change_state(&inner.collected.of(group), |_| Ok(journal))?;
+        if !records.is_empty() {
+            write_records(storage, group, records, sections)?;
+        }
         if unflushed > UNFLUSHED_MAX {
             storage.flush_state_of(group)?;
             unflushed = 0;
         }
     }
+    imports.iter_mut().try_for_each(TableImport::finish)?;
     Ok(applied)
+}
+
+/// Writes rows of the state that are not those of the state machine, or that hold attachments.
+fn write_records(
+    storage: &Storage,
+    group: &str,
+    records: Vec<v1::SnapshotRow>,
+    sections: &SnapshotSections,
+) -> io::Result<()> {
+    let (inner, own) = (&storage.inner, prefix(group));
+    let (mut batch, mut held) = (WriteBatch::default(), Vec::new());
+    let mut journal = BatchChanges::default();
+    for mut row in records {
+        if sections.take(&row, &mut journal)? {
+            continue;
+        }
+        let key = [&own[..], &row.key].concat();
+        if row.key.first() == Some(&ATTACHED) {
+            held.push((key.clone(), Arc::new(take_attachment(&mut row.value)?)));
+        }
+        batch.put_cf(&inner.column(Family::State), key, &row.value);
+    }
+    inner
+        .write_state(batch, &held, false)
+        .map_err(io::Error::other)?;
+    inner.change_state(&inner.collected.of(group), |_| Ok(journal))
 }
 
 /// Takes the attachment out of the value of a row in a snapshot, and leaves its id.
@@ -366,6 +405,48 @@ mod tests {
             assert!(!file.exists(), "{stage}: the file is not needed any more");
             finish_interrupted(&storage, GROUP).expect("nothing left to do");
         }
+    }
+
+    #[test]
+    fn the_rows_of_a_snapshot_pass_no_memory_table() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let from = store(&folder.path().join("from"), 1000, &[7; 2000], 900);
+        let path = folder.path().join("to");
+        let storage = store(&path, 1100, b"old", 5);
+        let before = storage.inner.db.latest_sequence_number();
+        install(&storage, GROUP, transferred(&from, &path)).expect("installed");
+        assert!(state(&storage, GROUP) == state(&from, GROUP));
+        // Each row in a memory table takes a sequence number.
+        let writes = storage.inner.db.latest_sequence_number() - before;
+        assert!(writes < 100, "{writes} writes");
+    }
+
+    #[test]
+    fn neither_a_failed_nor_an_interrupted_installation_leaves_a_table() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let from = store(&folder.path().join("from"), 40, &[7; 50_000], 900);
+        let path = folder.path().join("to");
+        let storage = store(&path, 100, b"old", 5);
+        let another = state(&storage, "another");
+        let mut received = transferred(&from, &path);
+        received.kept = true;
+        let name = received.path.file_name().expect("named").as_encoded_bytes();
+        let mark = ColumnChange::Put(Family::Meta, installation_mark(GROUP), name.to_vec());
+        storage.write_blocking(vec![mark]).expect("written");
+        // The state is cut off behind its first rows, so their table stays incomplete.
+        let (whole, cut) = (
+            std::fs::read(&received.path).expect("read"),
+            path.join("cut"),
+        );
+        std::fs::write(&cut, &whole[..whole.len() / 3]).expect("written");
+        load(&storage, GROUP, &cut).expect_err("the file ends early");
+        let files = || std::fs::read_dir(incoming_folder(&path)).expect("a folder");
+        assert_eq!(files().count(), 1, "only the snapshot");
+        std::fs::write(incoming_folder(&path).join("g-0.sst"), b"of a crash").expect("written");
+        finish_interrupted(&storage, GROUP).expect("repeated");
+        assert!(state(&storage, GROUP) == state(&from, GROUP));
+        assert!(state(&storage, "another") == another);
+        assert_eq!(files().count(), 0);
     }
 
     /// A state machine without state.
