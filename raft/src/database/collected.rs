@@ -90,6 +90,12 @@ impl GroupChanges {
         self.waiting.lock().purged_below
     }
 
+    /// The caller has the turn, and must write the result.
+    fn take_waiting(&self) -> io::Result<(Vec<BatchChanges>, usize)> {
+        let mut waiting = self.waiting.lock();
+        waiting.check().map(|()| waiting.take())
+    }
+
     fn lock_turn(&self) -> MutexGuard<'_, DeferredRows> {
         self.turn_waiters.fetch_add(1, Ordering::Relaxed);
         let turn = self.turn.lock();
@@ -334,6 +340,20 @@ impl Database {
         Ok(self.db.snapshot())
     }
 
+    /// The same with pauses, while no other thread waits. Calls `fixed` before the long write, as
+    /// soon as later changes no longer reach the snapshot.
+    pub(crate) fn paced_moment_of(
+        &self,
+        group: &GroupChanges,
+        fixed: impl FnOnce(),
+    ) -> io::Result<Snapshot<'_>> {
+        let mut turn = group.lock_turn();
+        let taken = group.take_waiting()?;
+        fixed();
+        self.write_taken(group, &mut turn, taken, RowWrite::PacedNow)?;
+        Ok(self.db.snapshot())
+    }
+
     /// Calls `read` with the state of `group`, which has all changes that were collected before.
     pub(crate) fn read_state<T>(
         &self,
@@ -385,12 +405,7 @@ impl Database {
         deferred: &mut DeferredRows,
         rows: RowWrite,
     ) -> io::Result<Vec<KeyRange>> {
-        let taken = {
-            let mut waiting = group.waiting.lock();
-            waiting.check()?;
-            waiting.take()
-        };
-        self.write_taken(group, deferred, taken, rows)
+        self.write_taken(group, deferred, group.take_waiting()?, rows)
     }
 
     fn write_taken(

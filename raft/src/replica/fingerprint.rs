@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
 use parking_lot::Mutex;
+use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::database::Family;
-use crate::database::keys::{COMPARISONS, USER, prefix};
+use crate::database::keys::{COMPARISONS, SECTION, USER, prefix, starting_with};
 use crate::database::sections::{StateAt, user_key};
 use crate::long_work::in_place;
 use crate::priority;
@@ -124,13 +125,18 @@ pub(crate) fn count_comparison(
     group: &str,
     writes: &mut StateWrites,
 ) -> io::Result<()> {
-    let store = &storage.inner;
-    store.read_state(&store.collected.of(group), |state| {
-        if !state.sections()?.is_empty() {
-            writes.put_comparisons(state.record::<u64>(COMPARISONS, &[])?.unwrap_or(0) + 1);
-        }
-        Ok(())
-    })
+    // These reads leave the deferred rows, whose write would stop the group.
+    let (store, group) = (&storage.inner, storage.inner.collected.of(group));
+    let mut has_sections = false;
+    store.scan_current(&group, starting_with(SECTION), false, &mut |_, _| {
+        has_sections = true;
+        false
+    })?;
+    if has_sections {
+        let count = store.current_row(&group, COMPARISONS)?.unwrap_or_default();
+        writes.put_comparisons(u64::decode(&count[..])? + 1);
+    }
+    Ok(())
 }
 
 /// The beginnings of the keys that this comparison leaves out.
@@ -152,9 +158,8 @@ fn skipped_sections(state: &StateAt<'_>) -> io::Result<Vec<Vec<u8>>> {
 
 fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> io::Result<Fingerprint> {
     let (store, prefix) = (&*storage.inner, &prefix(group)[..]);
-    let moment = &store.moment_of(&store.collected.of(group))?;
-    fixed();
-    // Not earlier, because the group has waited until now.
+    let moment = &store.paced_moment_of(&store.collected.of(group), fixed)?;
+    // Not earlier, because readers of the group have waited until now.
     if let Err(error) = priority::lower_for_this_thread(priority::BACKGROUND_NICE_INCREMENT) {
         tracing::warn!(group, %error, "Could not lower the priority of a comparison; it may delay PUBACKs");
     }

@@ -354,6 +354,27 @@ fn a_moment_writes_the_deferred_rows_of_its_own_groups_only() {
 }
 
 #[test]
+fn a_group_goes_on_before_the_rows_of_a_paced_moment_are_written_and_does_not_change_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open_deferring(&folder);
+    apply_fix(&storage, 0, b"van", b"deferred");
+    change(&storage, "g", |writes| writes.put(b"bus", b"waiting"));
+    let go_on = || {
+        assert_eq!(rows_in(&storage, Family::State), 0);
+        change(&storage, "g", |writes| writes.put(b"van", b"later"));
+    };
+    let (store, group) = (&storage.inner, storage.inner.collected.of("g"));
+    let moment = store.paced_moment_of(&group, go_on).expect("written");
+    storage.write_collected("g").expect("written");
+    for (key, value) in [("van", "deferred"), ("bus", "waiting")] {
+        let key = [&user_prefix("g"), key.as_bytes()].concat();
+        let found = moment.get_cf(&store.column(Family::State), key);
+        assert_eq!(found.expect("readable"), Some(value.into()));
+    }
+    assert_eq!(storage.reader("g").get(b"van"), Some("later".into()));
+}
+
+#[test]
 fn no_row_is_deferred_while_the_release_before_can_open_the_store() {
     let folder = tempfile::tempdir().expect("a folder");
     let storage = open(&folder);
