@@ -94,7 +94,10 @@ impl<'a> TableImport<'a> {
             (store.db).ingest_external_file_cf_opts(&column, &options, vec![&file.0])
         };
         // Some file systems have no hard links. Any other fault fails the copy, too.
-        let taken = ingest(true).or_else(|_| ingest(false));
+        let taken = ingest(true).or_else(|error| {
+            tracing::info!(%error, "Could not link a table into the store: copying it instead");
+            ingest(false)
+        });
         taken.map_err(io::Error::other)
     }
 }
