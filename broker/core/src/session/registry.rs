@@ -17,15 +17,43 @@ use crate::router::ShardIndex;
 /// Number of maps for the sessions. Of 500,000 sessions, each has about 2,000.
 const PARTS: usize = 256;
 
+/// Up to so many locks of client ids stay, even if they are unused.
+const TURNS_UNSWEPT_MAX: usize = 1024;
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Registry {
     sessions: Mutex<RegisteredSessions>,
     /// Serialises the CONNECTs of one client id: the latest one gets the session.
-    connecting: Mutex<HashMap<Box<str>, Weak<AsyncMutex<()>>>>,
+    connecting: Mutex<ConnectTurns>,
     /// Clients that were refused because their home shard did not answer in time, by that shard: it
     /// may still open their sessions.
     unanswered: Mutex<BTreeSet<(ShardIndex, Box<str>)>>,
+}
+
+/// The lock of each client id that is connecting, or has been.
+#[derive(Debug, Default)]
+struct ConnectTurns {
+    by_client: HashMap<Box<str>, Weak<AsyncMutex<()>>>,
+    /// The locks that were in use at the last sweep.
+    swept_to: usize,
+}
+
+impl ConnectTurns {
+    fn of(&mut self, client_id: &str) -> Arc<AsyncMutex<()>> {
+        // Thousands of clients wait at once for a slow log. A sweep for each would free nothing.
+        if self.by_client.len() > TURNS_UNSWEPT_MAX.max(2 * self.swept_to) {
+            self.by_client.retain(|_, turn| turn.strong_count() > 0);
+            self.swept_to = self.by_client.len();
+            self.by_client.shrink_to(TURNS_UNSWEPT_MAX);
+        }
+        let known = self.by_client.get(client_id).and_then(Weak::upgrade);
+        known.unwrap_or_else(|| {
+            let turn = Arc::default();
+            (self.by_client).insert(client_id.into(), Arc::downgrade(&turn));
+            turn
+        })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -176,20 +204,7 @@ impl Registry {
 
     /// Waits for its turn to connect as `client_id`.
     pub async fn turn(&self, client_id: &str) -> OwnedMutexGuard<()> {
-        let turn = {
-            let mut connecting = self.connecting.lock();
-            if connecting.len() > 1024 {
-                connecting.retain(|_, turn| turn.strong_count() > 0);
-            }
-            match connecting.get(client_id).and_then(Weak::upgrade) {
-                Some(turn) => turn,
-                None => {
-                    let turn = Arc::new(AsyncMutex::new(()));
-                    connecting.insert(client_id.into(), Arc::downgrade(&turn));
-                    turn
-                }
-            }
-        };
+        let turn = self.connecting.lock().of(client_id);
         turn.lock_owned().await
     }
 
@@ -275,5 +290,17 @@ mod tests {
         let mut listed: Vec<&str> = all.iter().map(|session| &*session.client_id).collect();
         listed.sort_unstable();
         assert!(listed.into_iter().eq(ids.iter().map(String::as_str)));
+    }
+
+    #[test]
+    fn the_turns_are_swept_when_they_have_doubled_and_those_in_use_stay() {
+        let mut turns = ConnectTurns::default();
+        let waiting = Vec::from_iter((0..3000).map(|number| turns.of(&number.to_string())));
+        assert_eq!(turns.swept_to, 2 * (TURNS_UNSWEPT_MAX + 1) + 1);
+        let first = Arc::clone(&waiting[0]);
+        drop(waiting);
+        (3000..9000).for_each(|number| drop(turns.of(&number.to_string())));
+        assert!(turns.by_client.len() <= TURNS_UNSWEPT_MAX + 1);
+        assert!(Arc::ptr_eq(&turns.of("0"), &first));
     }
 }
