@@ -1,7 +1,8 @@
 //! Follows the events of all shards while clients subscribe to areas.
 //!
 //! `position log ─► **follower** ─► subscriptions`. One task serves all clients of the node. It
-//! compares each reported position with each area; without subscriptions it reads nothing.
+//! compares each reported position with each area; without subscriptions it reads nothing. It runs
+//! among the tasks of the shards, so it lets them run between the subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,6 +13,7 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_shard::{MetaState, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::task::coop::consume_budget;
 
 use super::filter::{AreaError, AreaFilter, SubscribedArea};
 use super::position_log::{
@@ -215,13 +217,14 @@ impl<'a> AreaFollower<'a> {
         }
         self.divide(subscriptions);
         for subscription in subscriptions {
-            let is_fence = matches!(subscription.place(), SubscribedArea::Fence(_));
-            if is_all || subscription.needs_search() || is_fence && has_new_fences {
-                let fence = self.areas.fence(subscription.place());
-                subscription.search(fence).await;
+            let fence = || self.areas.fence(subscription.place());
+            let is_changed = has_new_fences && !subscription.has_fence(fence().as_ref());
+            if is_all || subscription.needs_search() || is_changed {
+                subscription.search(fence()).await;
             } else {
                 subscription.search_rest().await;
             }
+            consume_budget().await;
         }
     }
 
@@ -270,6 +273,7 @@ impl<'a> AreaFollower<'a> {
             let seen = is_next.then_some((shard, until));
             for subscription in subscriptions {
                 subscription.observe(&news, seen);
+                consume_budget().await;
             }
             let deleted = news.into_iter().filter(|news| news.at.is_none());
             self.moving.extend(deleted.map(|news| MovingDevice {
@@ -295,6 +299,7 @@ impl<'a> AreaFollower<'a> {
             let found = self.locate(due, now).await;
             for subscription in subscriptions.iter().filter(|_| !found.is_empty()) {
                 subscription.observe(&found, None);
+                consume_budget().await;
             }
         }
     }

@@ -233,6 +233,11 @@ impl AreaSubscription {
         !state.is_complete && state.unsearched.is_none() || state.has_taken_over
     }
 
+    /// Whether the last search was made with this very fence, or also without one.
+    pub(super) fn has_fence(&self, fence: Option<&Arc<Fence>>) -> bool {
+        self.state.lock().fence.as_ref().map(Arc::as_ptr) == fence.map(Arc::as_ptr)
+    }
+
     /// The place that the subscription is about.
     pub(super) fn place(&self) -> &SubscribedArea {
         &self.place

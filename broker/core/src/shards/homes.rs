@@ -127,6 +127,8 @@ impl Shards {
     pub(crate) async fn delete_unused_pointers(&self, default: &Shard) {
         let mut after = String::new();
         while let Some(page) = next_page(default, &mut after) {
+            // Pages whose pointers are all in use wait for nothing else.
+            tokio::task::yield_now().await;
             for (name, mut pointers) in page {
                 if let Some(home) = self.named(&name) {
                     keep_unused(home, &mut pointers);
