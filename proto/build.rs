@@ -16,6 +16,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(["."])
         // Few messages have publisher rules. A box keeps the others small.
         .boxed(".meridian.log.v1.Message.publisher_rules")
+        // Each session would have the room for a will, even without one.
+        .boxed(".meridian.log.v1.Session.will")
         // No entry in a log has these fields. A box keeps them small.
         .boxed(".meridian.log.v1.MetaEntry.replaces")
         .boxed(".meridian.v1.Alert.vehicle")

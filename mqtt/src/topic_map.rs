@@ -201,6 +201,11 @@ impl<V> TopicMap<V> {
         broken.map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }
 
+    /// The topics from `first` on with their values, in the order of [`Self::scan`].
+    pub fn iter_from(&self, first: &str) -> impl Iterator<Item = (&TopicName, &V)> {
+        self.from(first).map(|key| (&key.0, &*self.values[&key.0]))
+    }
+
     /// Does a part of [`Self::try_for_each_match`]: looks at no more than `visits_max` topics,
     /// matching or not, from `cursor` on. Returns a cursor behind the last topic that it looked at,
     /// or `None` if no more topics are left. If `visit` breaks, the topic that it broke at counts

@@ -524,6 +524,7 @@ fn settings(replication: usize) -> SharedSettings {
             infers_unseen: false,
             staggers_blocks: false,
             uses_long_ids: false,
+            limits_expiries: false,
             driving: None,
         },
         inputs: vec![input("gps/{region}/{device}/position")],

@@ -520,10 +520,7 @@ async fn check_handed_over(shards: &Shards, name: &str, end: Offset) -> Result<(
 /// An error names a session whose queue refers to events of the shard `name`.
 fn check_no_session_reads(shards: &Shards, name: &str) -> Result<(), String> {
     for state in shards.iter().filter_map(Shard::home_state) {
-        if let Some(session) = state
-            .log_readers()
-            .find(|it| it.oldest_offset(name).is_some())
-        {
+        if let Some(session) = state.log_readers().furthest_behind(name, 1).first() {
             return Err(format!(
                 "the client {} has not read all its events: let it catch up, or end its session",
                 session.record.client_id

@@ -151,6 +151,7 @@ impl GeoConfig {
             infers_unseen: false,
             staggers_blocks: false,
             uses_long_ids: false,
+            limits_expiries: false,
             driving: has_rules.then(|| log::DrivingRules {
                 speed_limit_mps: self.speed_limit,
                 speeding_ms: ms(self.speed_limit_after),

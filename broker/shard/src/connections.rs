@@ -74,7 +74,10 @@ impl Connections {
         self.0.values()
     }
 
-    pub(crate) fn after(&self, client_id: &str) -> impl Iterator<Item = &log::Connection> {
+    pub(crate) fn after(
+        &self,
+        client_id: &str,
+    ) -> impl Iterator<Item = &log::Connection> + use<'_> {
         let later = (Bound::Excluded(client_id), Bound::Unbounded);
         self.0
             .range::<str, _>(later)

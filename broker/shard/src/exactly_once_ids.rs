@@ -5,6 +5,7 @@
 //! [MQTT-4.3.3-10].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use crate::keys;
 use crate::log::Once;
@@ -83,7 +84,8 @@ impl ExactlyOnceIds {
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Once> {
+    /// The ids from a client id on.
+    pub(crate) fn iter(&self, first: Bound<&str>) -> impl Iterator<Item = Once> + use<'_> {
         let of_client = |(client_id, ids): (&String, &BTreeSet<(u64, u32)>)| {
             let once = |&(epoch, packet_id): &(u64, u32)| Once {
                 client_id: client_id.clone(),
@@ -92,7 +94,7 @@ impl ExactlyOnceIds {
             };
             ids.iter().map(once).collect::<Vec<_>>()
         };
-        self.0.iter().flat_map(of_client)
+        (self.0.range::<str, _>((first, Bound::Unbounded))).flat_map(of_client)
     }
 
     /// Whether any publication of `client_id` awaits its release.

@@ -80,8 +80,8 @@ pub use restored::{
 };
 pub use restored_moves::{complete_moves, drop_moved};
 pub use session::{
-    AbsentSessions, EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession,
-    packet_id_of,
+    AbsentSessions, EventRef, LogReaders, QueueItem, QueueSearch, RefBlock, RefQueue,
+    StoredSession, event_topics, packet_id_of,
 };
 pub use shard::{ExcerptNews, PREFETCHED_MAX, PREFETCHED_MIN, ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, RowKeys, Rows, Writes};

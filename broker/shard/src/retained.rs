@@ -122,14 +122,13 @@ impl RetainedMessages {
         self.expiring.first().map(|(expires, _)| *expires)
     }
 
-    /// Deletes the expired messages [MQTT-3.3.2-5].
-    pub(crate) fn expire(&mut self, now_ms: i64, writes: &mut dyn Writes) {
-        while let Some((_, topic)) = self
-            .expiring
-            .first()
-            .filter(|(expires, _)| *expires <= now_ms)
-            .cloned()
-        {
+    /// Deletes up to `count_max` expired messages [MQTT-3.3.2-5].
+    pub(crate) fn expire(&mut self, (now_ms, count_max): (i64, usize), writes: &mut dyn Writes) {
+        for _ in 0..count_max {
+            let due = self.expiring.first().filter(|(at_ms, _)| *at_ms <= now_ms);
+            let Some((_, topic)) = due.cloned() else {
+                return;
+            };
             self.remove(&topic);
             writes.delete(&keys::named(keys::RETAINED, topic.as_str()));
         }
@@ -244,11 +243,15 @@ impl RetainedMessages {
         }
     }
 
-    /// The messages that users have published.
-    pub(crate) fn owned(&self) -> impl Iterator<Item = (&TopicName, &log::Message)> {
-        let all = self.by_topic.iter();
-        all.filter_map(|(topic, retained)| Some((topic, message_of(retained)?)))
-            .filter(|(_, message)| !message.publisher_user.is_empty())
+    /// The topics from `first` on, each with its message if a user has published it.
+    pub(crate) fn owned_from(
+        &self,
+        first: &str,
+    ) -> impl Iterator<Item = (&TopicName, Option<&log::Message>)> {
+        self.by_topic.iter_from(first).map(|(topic, retained)| {
+            let message = message_of(retained);
+            (topic, message.filter(|it| !it.publisher_user.is_empty()))
+        })
     }
 
     /// Imports a retained message from another shard. If the topic `has_left` this shard too, the

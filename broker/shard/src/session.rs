@@ -4,7 +4,10 @@
 //! their state has to survive.
 
 mod check;
+mod event_topics;
 mod excerpt;
+mod expiry;
+mod log_readers;
 mod losses;
 mod orphans;
 mod parking;
@@ -21,7 +24,10 @@ mod wills;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Bound;
 
+pub use event_topics::event_topics;
 pub use excerpt::AbsentSessions;
+pub use log_readers::LogReaders;
+use log_readers::ReaderIndex;
 use meridian_proto::NodeId;
 use orphans::Orphans;
 use prost::Message as _;
@@ -51,8 +57,9 @@ pub struct StoredSession {
     /// The durable record. It has only some of the subscriptions: see
     /// [`StoredSession::subscriptions`].
     pub record: log::Session,
-    /// The copies of messages in the queue, by sequence number.
-    pub queue: BTreeMap<u64, log::QueueEntry>,
+    /// The copies of messages in the queue, by sequence number. A B-tree has room for eleven values
+    /// at least, which would take 4 KB for one command without the boxes.
+    pub queue: BTreeMap<u64, Box<log::QueueEntry>>,
     /// Bytes of these copies.
     pub queue_bytes: u64,
     /// The other messages in the queue.
@@ -70,7 +77,8 @@ pub struct StoredSession {
 /// All sessions of the shard.
 #[derive(Debug, Default)]
 pub(crate) struct StoredSessions {
-    by_client: BTreeMap<String, StoredSession>,
+    /// Boxed, because the nodes of a B-tree are up to half empty.
+    by_client: BTreeMap<String, Box<StoredSession>>,
     /// Due times of session expiries and will delays, with the client id.
     timers: BTreeSet<(i64, String)>,
     /// Wills that are not yet confirmed by the shard of their topic, by client id and connection.
@@ -86,8 +94,7 @@ pub(crate) struct StoredSessions {
     returned: Vec<log::QueuedMessage>,
     /// Number and bytes of the messages in all queues.
     kept: MessageTotals,
-    /// See [`StoredSessions::log_readers`].
-    log_readers: BTreeSet<String>,
+    readers: ReaderIndex,
     orphans: Orphans,
     pub(crate) absent: AbsentSessions,
 }
@@ -145,7 +152,7 @@ impl StoredSessions {
             ) && let Some(session) = self.by_client.get_mut(client_id)
             {
                 session.queue_bytes += bytes_of(&entry);
-                session.queue.insert(seq, entry);
+                session.queue.insert(seq, Box::new(entry));
             }
         });
         store.scan(keys::QUEUE_REFS, &mut |key, row| {
@@ -156,9 +163,8 @@ impl StoredSessions {
             }
         });
         self.orphans = Orphans::restore(store);
-        let readers = self.by_client.iter().filter(|(_, it)| it.reads_log());
-        self.log_readers = readers.map(|(client_id, _)| client_id.clone()).collect();
-        let queues = self.by_client.values().map(StoredSession::kept);
+        self.readers = ReaderIndex::of(self.iter());
+        let queues = self.iter().map(StoredSession::kept);
         self.kept = queues.fold(MessageTotals::default(), |all, one| all + one);
         store.scan(keys::NEXT_SEQ, &mut |key, value| {
             if let (Some(client_id), Ok(seq)) = (keys::name(keys::NEXT_SEQ, key), value.try_into())
@@ -170,14 +176,14 @@ impl StoredSessions {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &StoredSession> {
-        self.by_client.values()
+        self.by_client.values().map(Box::as_ref)
     }
 
     pub(crate) fn after(&self, client_id: &str) -> impl Iterator<Item = &StoredSession> {
         let later = (Bound::Excluded(client_id), Bound::Unbounded);
         self.by_client
             .range::<str, _>(later)
-            .map(|(_, session)| session)
+            .map(|(_, session)| &**session)
     }
 
     /// Number and bytes of the messages in all queues.
@@ -186,7 +192,7 @@ impl StoredSessions {
     }
 
     pub(crate) fn get(&self, client_id: &str) -> Option<&StoredSession> {
-        self.by_client.get(client_id)
+        self.by_client.get(client_id).map(Box::as_ref)
     }
 
     pub(crate) fn revision(&self) -> u64 {
@@ -213,11 +219,6 @@ impl StoredSessions {
                 self.connected.remove(&run);
             }
         }
-    }
-
-    /// Time at which [`StoredSessions::expire`] is next needed.
-    pub(crate) fn next_due_ms(&self) -> Option<i64> {
-        self.timers.first().map(|(due, _)| *due)
     }
 
     /// Opens a session for a client that connected [MQTT-3.1.2-4] [MQTT-3.1.2-5].
@@ -257,6 +258,7 @@ impl StoredSessions {
             session.next_seq
         };
         session.connect(open, connection_epoch, present);
+        self.readers.update(session);
         session.save(writes);
         effects.push(Effect::SessionOpened {
             client_id: client_id.clone(),
@@ -304,7 +306,7 @@ impl StoredSessions {
         let ends = open.clean_start || expired || old.connected && old.expiry_s == 0;
         let has_no_delay = |will: &log::Will| will.delay_s == 0;
         // The will delay ends with the session at the latest [MQTT-3.1.3-9].
-        let fires = old.connected && (ends || old.will.as_ref().is_some_and(has_no_delay));
+        let fires = old.connected && (ends || old.will.as_deref().is_some_and(has_no_delay));
         self.uncount(run_of(old));
         if fires {
             self.fire_will(client_id, writes, effects);
@@ -315,7 +317,7 @@ impl StoredSessions {
         Ok(())
     }
 
-    /// Records the end of a connection.
+    /// Records the end of a connection. The caller then lets the session expire.
     pub(crate) fn close(
         &mut self,
         close: &log::CloseSession,
@@ -345,6 +347,7 @@ impl StoredSessions {
             }
             _ => record.will = None,
         }
+        self.readers.update(session);
         session.save(writes);
         if let Some(due) = session.due_ms() {
             self.timers.insert((due, client_id.clone()));
@@ -354,7 +357,6 @@ impl StoredSessions {
             client_id: client_id.clone(),
             connection_epoch: ConnectionEpoch(close.connection_epoch),
         });
-        self.expire(now_ms, writes, effects);
         Reply::Done
     }
 
@@ -381,45 +383,6 @@ impl StoredSessions {
         Reply::Done
     }
 
-    /// Publishes the wills that are due, then ends the expired sessions.
-    pub(crate) fn expire(
-        &mut self,
-        now_ms: i64,
-        writes: &mut dyn Writes,
-        effects: &mut Vec<Effect>,
-    ) {
-        while let Some((due, client_id)) = self
-            .timers
-            .first()
-            .filter(|(due, _)| *due <= now_ms)
-            .cloned()
-        {
-            self.timers.remove(&(due, client_id.clone()));
-            let Some(session) = self.by_client.get(&client_id) else {
-                continue;
-            };
-            if session
-                .record
-                .will_due_ms
-                .is_some_and(|will_due| will_due <= now_ms)
-            {
-                self.fire_will(&client_id, writes, effects);
-            }
-            let Some(session) = self.by_client.get(&client_id) else {
-                continue;
-            };
-            if session
-                .expires_ms()
-                .is_some_and(|expires| expires <= now_ms)
-            {
-                let was_to_last = session.record.expiry_s > 0;
-                self.end(&client_id, was_to_last, writes, effects);
-            } else if let Some(due) = session.due_ms() {
-                self.timers.insert((due, client_id));
-            }
-        }
-    }
-
     pub(crate) fn session_count(&self) -> usize {
         self.by_client.len()
     }
@@ -427,6 +390,7 @@ impl StoredSessions {
     fn current(&mut self, client_id: &str, epoch: u64) -> Option<&mut StoredSession> {
         self.by_client
             .get_mut(client_id)
+            .map(Box::as_mut)
             .filter(|session| session.record.epoch == epoch)
     }
 
@@ -453,7 +417,7 @@ impl StoredSessions {
             return;
         };
         self.kept.change(session.kept(), MessageTotals::default());
-        self.log_readers.remove(client_id);
+        self.readers.remove(client_id);
         self.orphans.take_from(&mut session, 0, |_| true, writes);
         (session.refs).clear(&mut RefRows::of(&session.record, writes));
         for seq in session.queue.keys() {
@@ -472,8 +436,9 @@ impl StoredSessions {
 }
 
 impl StoredSession {
-    fn new(record: log::Session) -> Self {
-        StoredSession {
+    fn new(mut record: log::Session) -> Box<Self> {
+        record.subscriptions.shrink_to_fit();
+        Box::new(StoredSession {
             record,
             queue: BTreeMap::new(),
             queue_bytes: 0,
@@ -481,7 +446,7 @@ impl StoredSession {
             next_seq: 1,
             none_expires_before_ms: i64::MIN,
             own_records: None,
-        }
+        })
     }
 
     /// Time at which the session expires, in epoch milliseconds; `None` while the client is
@@ -512,7 +477,7 @@ impl StoredSession {
         if !open.owner.is_empty() {
             record.owner.clone_from(&open.owner);
         }
-        record.will.clone_from(&open.will);
+        record.will = open.will.clone().map(Box::new);
         if let Some(message) = record.will.as_mut().and_then(|will| will.message.as_mut()) {
             detach(message);
         }

@@ -7,6 +7,7 @@ mod check;
 mod crossing;
 mod excerpt;
 mod excerpt_streams;
+mod expiry;
 mod fence_change;
 mod fixes;
 mod forget;
@@ -277,7 +278,7 @@ impl ShardState {
             Body::LastSeen(seen) => self.last_seen(&seen, writes),
             Body::Tick(tick) => self.tick(tick, writes, effects),
             Body::OpenSession(open) => self.open_session(open, writes, effects),
-            Body::CloseSession(close) => self.sessions.close(&close, self.now_ms, writes, effects),
+            Body::CloseSession(close) => self.close_session(&close, writes, effects),
             Body::EndSession(end) => self.sessions.discard(&end, writes, effects),
             Body::PointToHome(pointer) => self.point_to_home(pointer, writes),
             Body::RevokePointers(revoke) => self.revoke_pointers(revoke.upto_epoch),
@@ -342,8 +343,7 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        self.sessions.expire(self.now_ms, writes, effects);
-        self.retained.expire(self.now_ms, writes);
+        self.expire_due(writes, effects);
         self.expire_holds(writes, effects);
         self.append_absence_alerts(writes, effects);
         self.append_elapsed_alerts(writes, effects);

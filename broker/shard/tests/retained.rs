@@ -107,8 +107,8 @@ fn a_retained_message_counts_for_its_last_publisher_until_it_is_cleared() {
     shard.publish("a", "", "");
     assert_eq!(shard.counts(), [0, 0, 1]);
     shard.restart();
-    let owned = shard.state.retained_of_users().count();
-    assert_eq!(owned, 0);
+    let owned = shard.state.retained_from("").filter_map(|(_, owned)| owned);
+    assert_eq!(owned.count(), 0);
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Sessions, wills and queues in the state machine.
 
 mod connections;
+mod expiry;
 mod handover;
 mod homes;
+mod log_readers;
 mod queues;
 mod refs;
 mod subscriptions;

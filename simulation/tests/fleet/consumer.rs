@@ -1,4 +1,4 @@
-//! A consumer with a persistent session reads the positions of an overloaded cluster.
+//! A consumer with a persistent session reads the positions of a busy cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use meridian_simulation::clients::{Client, Environment, Received, connect_packet
 use meridian_simulation::cluster::Cluster;
 use meridian_simulation::defect::Plan;
 use meridian_simulation::layout::{Layout, THREE_NODES};
-use meridian_simulation::sim::{CLIENTS, MS, SECOND, Sim, SimRuntime};
+use meridian_simulation::sim::{CLIENTS, MS, Nanos, SECOND, Sim, SimRuntime};
 
 use super::Fleet;
 use crate::support::failovers::{self, call};
@@ -67,6 +67,43 @@ fn a_consumer_keeps_up_with_three_regions_whose_entries_are_all_full() {
     assert!(acknowledged < 4 * 6 * 1500, "no overload: {acknowledged}");
     assert!(10 * read > 9 * acknowledged, "{read} of {acknowledged}");
     fleet.environment.cluster.end();
+}
+
+/// Connects with a persistent session after `delay`, and subscribes to the commands of a device.
+async fn await_commands(environment: Environment, number: u64, delay: Nanos) {
+    environment.cluster.sim.sleep(delay).await;
+    let connect = connect_packet(&format!("van-{number}"), false, 3600, None);
+    let opened = Client::open(&environment, THREE_NODES[number as usize % 3], connect).await;
+    let (mut client, _) = opened.expect("the node serves");
+    let filters = [format!("cmd/eu/van-{number}/#")];
+    let subscribed = client.subscribe(&filters, QoS::AtLeastOnce, |_, _| {});
+    assert!(subscribed.await);
+}
+
+#[test]
+fn a_consumer_keeps_up_while_devices_subscribe_for_the_first_time_and_again() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let (environment, received) = (start(&sim), Arc::<AtomicUsize>::default());
+    let consumer = consume(environment.clone(), Arc::clone(&received));
+    sim.spawn(CLIENTS, consumer.boxed());
+    let fleet = Fleet::connect(environment.clone(), 75, THREE_NODES, 250 * MS);
+    fleet.run(2 * SECOND);
+    fleet.slow_disks(THREE_NODES, 20 * MS);
+    for time in ["first", "second"] {
+        for number in 0..400 {
+            let device = await_commands(environment.clone(), number, 2 * MS * number);
+            sim.spawn(CLIENTS, device.boxed());
+        }
+        for _ in 0..8 {
+            fleet.run(120 * MS);
+            let acknowledged = fleet.seen.lock().acknowledged.len();
+            let behind = acknowledged.saturating_sub(received.load(Ordering::Relaxed));
+            // The fleet sends so many positions in 200 ms.
+            assert!(behind <= 60, "the {time} time: {behind} positions behind");
+        }
+    }
+    fleet.end(SECOND);
 }
 
 #[test]

@@ -4,9 +4,11 @@
 //! sessions of its replicas and excerpts.
 
 use std::cmp::Reverse;
+use std::ops::ControlFlow;
 
 use meridian_base::telemetry;
 use meridian_node::node::Node;
+use meridian_shard::StoredSession;
 
 /// Lag from which a consumer is listed. Less is normal during a failover or a reconnect.
 pub(super) const LAGGING_MIN_S: u64 = 5;
@@ -37,15 +39,17 @@ impl ConsumerLag {
 
 /// The metrics of the lag as text. They bypass the recorder of the process, which could not drop
 /// the series of a consumer that has caught up.
-pub(super) fn render(node: &Node) -> String {
+pub(super) async fn render(node: &Node) -> String {
     let mut summary = LagSummary::default();
     let now_ms = node.broker.dispatch.clocks.message_ms();
-    for state in node.shards.iter().filter_map(|shard| shard.home_state()) {
+    let mut add = |session: &StoredSession| {
+        let lag = ConsumerLag::of(session.queue_len(), session.oldest_queued_ms(), now_ms);
+        summary.add(&session.record.client_id, lag);
+        ControlFlow::Continue(())
+    };
+    for shard in node.shards.iter() {
         // That leaves out the many devices that only have commands in their queues.
-        for session in state.log_readers() {
-            let lag = ConsumerLag::of(session.queue_len(), session.oldest_queued_ms(), now_ms);
-            summary.add(&session.record.client_id, lag);
-        }
+        shard.visit_log_readers("", &mut add).await;
     }
     telemetry::render_alone(|| summary.measure())
 }

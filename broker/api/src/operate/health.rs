@@ -124,14 +124,14 @@ fn readiness(node: &Node, not_ready: Option<NotReady>) -> (StatusCode, String) {
     responses((status = 200, body = String, description = "The metrics")),
 )]
 pub(crate) async fn metrics(State(api): ApiState, caller: Caller) -> impl IntoResponse {
-    let text = metrics_for(&api, caller.scope());
+    let text = metrics_for(&api, caller.scope()).await;
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
 }
 
-fn metrics_for(api: &Api, scope: &Scope) -> String {
+async fn metrics_for(api: &Api, scope: &Scope) -> String {
     match scope.tenant() {
         Some(tenant) => telemetry::render_alone(|| usage::measure(&api.node, &tenant.name)),
-        None => all_metrics(api),
+        None => all_metrics(api) + &consumer_lag::render(&api.node).await,
     }
 }
 
@@ -190,9 +190,7 @@ fn all_metrics(api: &Api) -> String {
     for tenant in node.broker.auth.cluster().tenant_records().keys() {
         usage::measure(node, tenant);
     }
-    let mut text = api.metrics.render();
-    text.push_str(&consumer_lag::render(node));
-    text
+    api.metrics.render()
 }
 
 /// A node that has not caught up since its start is at least so far behind.

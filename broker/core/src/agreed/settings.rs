@@ -47,6 +47,7 @@ impl SharedSettings {
             infers_unseen: has_format_7,
             staggers_blocks: has_format_7,
             uses_long_ids: has_format_7,
+            limits_expiries: has_format_7,
             ..self.shards
         }
     }

@@ -39,7 +39,7 @@ pub(super) async fn run(subscriptions: &Subscriptions, home: &Shard) {
 /// The offline members that have references of a group in which another member is connected.
 fn absent(subscriptions: &Subscriptions, home: &Shard) -> Vec<log::MemberAway> {
     let mut absent = Vec::new();
-    if home.state.lock().log_readers().next().is_none() {
+    if home.state.lock().log_readers().is_empty() {
         return absent;
     }
     for group in subscriptions.device_groups() {

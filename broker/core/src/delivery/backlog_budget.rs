@@ -76,18 +76,10 @@ impl BacklogBudget {
             .sum();
         let share = self.bytes_max / COPY_PARTS / sessions.max(1) as u64;
         self.share_bytes.store(share, Ordering::Relaxed);
-        let (mut lengths, mut bytes) = (Vec::new(), 0);
-        for home in homes {
-            for session in home
-                .state
-                .lock()
-                .log_readers()
-                .filter(|it| !it.record.connected)
-            {
-                let totals = session.refs.totals();
-                lengths.push(totals.messages);
-                bytes += totals.bytes;
-            }
+        let of_home = |home: &&Shard| home.state.lock().log_readers().offline_refs().bytes;
+        let (mut lengths, bytes) = (Vec::new(), homes.iter().map(of_home).sum::<u64>());
+        for home in homes.iter().filter(|_| bytes > near(self.bytes_max)) {
+            lengths.extend(home.state.lock().log_readers().offline_ref_counts());
         }
         let all = u128::from(lengths.iter().sum::<u64>());
         let length_for = |budget: u64| {

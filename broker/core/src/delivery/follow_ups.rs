@@ -27,6 +27,7 @@ use meridian_shard::{MetaState, SessionEpoch, ShardState, log};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
+use super::client_cursor::ClientCursor;
 use super::lanes::Lanes;
 use super::wills::{is_confirmed, publish_will, release};
 use crate::command_receipts::JOB_ID_MARK;
@@ -45,6 +46,8 @@ const BATCH_MAX: usize = 64;
 /// Records of connections that a scan reads in a shard, while it finds few of ended sessions. Each
 /// device has one, and the shard waits meanwhile.
 const VISITED_MIN: usize = 500;
+/// Wills that a scan reads in a shard, and exactly-once ids. A lane takes about a second for them.
+const VISITED_IDS_MAX: usize = 2048;
 /// Number of scans after which the shards that other nodes lead are asked for the ids of wills.
 const SCANS_PER_QUESTION: u64 = 12;
 /// Interval between two searches for pointers whose sessions have ended.
@@ -119,7 +122,7 @@ pub async fn run(
         perform_batch(batch, perform).boxed()
     });
     let mut pointers = delete_pointers(shards).boxed();
-    let mut cursor = ConnectionCursor::default();
+    let mut cursor = ScanCursors::default();
     // The first scan is due at once.
     let (mut poll_at, mut scans) = (runtime::now(), 0_u64);
     loop {
@@ -138,6 +141,7 @@ pub async fn run(
                     let to = follow_up.leads_to(shards);
                     // The next scan finds this work again.
                     let is_left = busy.contains(&to) || lanes.add(to, follow_up).is_err();
+                    let is_left = is_left || cursor.has_more_wills;
                     left += usize::from(is_left && shards.find(to).is_some_and(|it| !it.is_down()));
                 }
                 let interval = if left > BATCH_MAX { BACKLOG_POLL_INTERVAL } else { POLL_INTERVAL };
@@ -247,52 +251,52 @@ fn left_elsewhere(shards: &Shards) -> Vec<FollowUp> {
     others.map(search).collect()
 }
 
-/// How far the scans have come in the records of connections.
+/// How far the scans have come. After a lost network, a whole fleet has wills and their ids.
 #[derive(Default)]
-struct ConnectionCursor {
-    after: BTreeMap<ShardIndex, String>,
+struct ScanCursors {
+    wills: ClientCursor,
+    ids: ClientCursor,
+    connections: ClientCursor,
     /// The ended sessions that the last scan has found.
     ended: usize,
+    /// Whether the last scan has left wills out.
+    has_more_wills: bool,
 }
 
-impl ConnectionCursor {
-    fn next_page(&mut self, shard: ShardIndex, state: &ShardState) -> Vec<log::Connection> {
-        let after = self.after.remove(&shard).unwrap_or_default();
-        let count_max = (4 * self.ended).clamp(VISITED_MIN, FOLLOW_UPS_MAX);
-        let page = Vec::from_iter(state.connections_after(&after).take(count_max).cloned());
-        if let Some(last) = page.get(count_max - 1) {
-            self.after.insert(shard, last.client_id.clone());
-        }
-        page
+impl ScanCursors {
+    /// The next pages of a shard: its wills, its exactly-once ids, and its connections.
+    fn next_pages(
+        &mut self,
+        shard: ShardIndex,
+        state: &ShardState,
+    ) -> (Vec<log::Once>, Vec<log::Once>, Vec<log::Connection>) {
+        let page = (shard, VISITED_IDS_MAX);
+        let wills = |after: &str| state.leaving_wills_after(after);
+        let wills = self.wills.next_page(page, wills, |it| &it.client_id);
+        self.has_more_wills |= self.wills.has_more(shard);
+        let ids = (self.ids).next_page(page, |after| state.names_after(after), |it| &it.client_id);
+        let page = (shard, (4 * self.ended).clamp(VISITED_MIN, FOLLOW_UPS_MAX));
+        let connections = |after: &str| state.connections_after(after).cloned();
+        let connections = (self.connections).next_page(page, connections, |it| &it.client_id);
+        (wills, ids, connections)
     }
 }
 
 /// Scans the shard states for unfinished work.
-fn left_over(
-    shards: &Shards,
-    has_light_nodes: bool,
-    cursor: &mut ConnectionCursor,
-) -> Vec<FollowUp> {
+fn left_over(shards: &Shards, has_light_nodes: bool, cursor: &mut ScanCursors) -> Vec<FollowUp> {
     // A replica that lags may not have the session yet. Epochs only rise, so it shows that.
     let knows = |home: &Shard, epoch: u64| {
         home.leading.leads() || has_light_nodes && home.state.lock().latest_epoch().0 >= epoch
     };
     let mut follow_ups = Vec::new();
     let mut ended: BTreeMap<String, u64> = BTreeMap::new();
+    cursor.has_more_wills = false;
     for shard in shards.iter().filter(|shard| shard.leading.leads()) {
-        let (names, connections): (Vec<log::Once>, Vec<log::Connection>) = {
-            let Some(state) = shard.replica() else {
-                continue;
-            };
-            follow_ups.extend(state.leaving_wills().map(|once| FollowUp::PublishWill {
-                home: shard.index,
-                once,
-            }));
-            (
-                state.names().collect(),
-                cursor.next_page(shard.index, &state),
-            )
+        let Some(pages) = (shard.replica()).map(|it| cursor.next_pages(shard.index, &it)) else {
+            continue;
         };
+        let (home, (wills, names, connections)) = (shard.index, pages);
+        follow_ups.extend((wills.into_iter()).map(|once| FollowUp::PublishWill { home, once }));
         for of in connections {
             let Some(home) = shards.certain_home_of(&of.client_id) else {
                 continue;

@@ -25,13 +25,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use meridian_base::runtime;
-use meridian_shard::{DropReason, Offset, log};
+use meridian_raft::long_work;
+use meridian_shard::{DropReason, Offset, event_topics, log};
 use prost::Message as _;
 use tokio::sync::watch;
 
@@ -45,7 +46,7 @@ use super::items::{LoggedMessage, RefPolicy};
 use super::missed_events;
 use super::moving_groups::MovingGroups;
 use super::parts::{Items, parts, place_of, unshared_place};
-use crate::router::ShardIndex;
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Audience, MessageSource};
 use crate::shards::{Shard, Shards};
 
@@ -65,6 +66,8 @@ const SILENT_MAX: u64 = 4096;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time for which the next round waits for a home.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
+/// For so long after a new subscription, further ones are likely.
+const SUBSCRIBING_INTERVAL: Duration = Duration::from_secs(1);
 /// A new leader waits this long for excerpts before it divides a group among the members that it
 /// knows. All other subscribers wait with the group.
 const EXCERPTS_TIMEOUT_MS: i64 = 10_000;
@@ -173,6 +176,8 @@ struct Handover<'a> {
     /// Changes when this node stops using its replica of the source.
     replica: watch::Receiver<bool>,
     moving: MovingGroups,
+    /// When this node has last learnt of a new subscription.
+    subscribed: Option<Instant>,
 }
 
 impl<'a> Handover<'a> {
@@ -197,6 +202,7 @@ impl<'a> Handover<'a> {
             shards_revision,
             replica,
             moving: MovingGroups::default(),
+            subscribed: None,
         };
         handover.add_homes(|home| shards.may_have_sessions(shards.get(home)));
         handover
@@ -281,6 +287,9 @@ impl<'a> Handover<'a> {
                 let since = home.newer_since(source, &taken_back, at.revision);
                 self.next = self.next.min(since.unwrap_or(self.next).max(at.handed));
             }
+            if at.revision < revision {
+                self.subscribed = Some(runtime::now());
+            }
             at.revision = revision;
         }
     }
@@ -329,6 +338,9 @@ impl<'a> Handover<'a> {
                 true
             }
             Some(at) => {
+                if (self.homes.get(&home)).is_some_and(|before| before.revision < at.revision) {
+                    self.subscribed = Some(runtime::now());
+                }
                 self.next = self.next.min(at.handed);
                 self.homes.insert(home, at);
                 true
@@ -405,7 +417,8 @@ impl<'a> Handover<'a> {
             return true;
         };
         (self.next, self.reached) = (upto, self.reached.max(upto));
-        let mut round = self.transfer_to_idle(items, upto, stop);
+        let (bytes, topics) = (items.bytes, self.topics_of(&events));
+        let mut round = long_work(bytes, || self.transfer_to_idle((items, topics), upto, stop));
         let mut timeout = std::pin::pin!(runtime::sleep(ROUND_TIMEOUT));
         while !round.is_empty() {
             tokio::select! {
@@ -437,6 +450,17 @@ impl<'a> Handover<'a> {
             events.extend(self.source.events(next, READ_MAX)?);
         }
         Ok(events)
+    }
+
+    /// The topics of `events`, while clients subscribe. Otherwise they would only fill the logs.
+    fn topics_of(&self, events: &[(Offset, Arc<log::Event>)]) -> Option<log::EventTopics> {
+        let is_needed = runtime::since(self.subscribed?) < SUBSCRIBING_INTERVAL
+            && self.shards.have_format_7.load(Ordering::Acquire);
+        let (from, _) = events.first().filter(|_| is_needed)?;
+        let messages = events
+            .iter()
+            .filter_map(|(_, it)| RoutedMessage::envelope(it, false));
+        Some(event_topics(*from, messages.map(|message| message.topic)))
     }
 
     /// Collects the messages that homes do not have yet. Returns them with the offset after the
@@ -495,7 +519,10 @@ impl<'a> Handover<'a> {
                 };
                 let place = || unshared_place(&to.session.client_id, envelope.is_in_protobuf());
                 let has_it = |at: &Home| at.has(offset, place);
-                if self.homes.get(&home.shard).is_some_and(has_it) {
+                // A busy home gets its messages in a later round.
+                if self.busy.contains(&home.shard)
+                    || self.homes.get(&home.shard).is_some_and(has_it)
+                {
                     return;
                 }
                 let is_ref = policy.refers(envelope, to.qos);
@@ -509,7 +536,7 @@ impl<'a> Handover<'a> {
     /// homes that are busy with it.
     fn transfer_to_idle(
         &mut self,
-        mut items: Items,
+        (mut items, topics): (Items, Option<log::EventTopics>),
         upto: Offset,
         stop: &watch::Receiver<bool>,
     ) -> BTreeSet<ShardIndex> {
@@ -544,7 +571,8 @@ impl<'a> Handover<'a> {
                 continue;
             }
             let (at, stop) = (at.clone(), stop.clone());
-            let transfer = transfer(shard, to, at, parts(items, upto), admitted, stop);
+            let parts = (parts(items, upto), topics.clone());
+            let transfer = transfer(shard, to, at, parts, admitted, stop);
             self.transfers
                 .push(transfer.map(move |at| (home, at)).boxed());
             round.insert(home);

@@ -141,7 +141,7 @@ pub(super) async fn transfer(
     source: &Shard,
     home: &Shard,
     mut at: Home,
-    parts: Vec<EnqueuePart>,
+    (parts, topics): (Vec<EnqueuePart>, Option<log::EventTopics>),
     admitted: QueueAdmission<'_>,
     mut stop: watch::Receiver<bool>,
 ) -> Option<Home> {
@@ -171,6 +171,7 @@ pub(super) async fn transfer(
             source_at: u32::from(source.index.0),
             taken_back: taken_back.clone(),
             offline_max: refs_max,
+            topics: topics.clone(),
         };
         let enqueue = log::command::Body::Enqueue(enqueue);
         if let Reply::Stale = propose(home, enqueue, &mut stop).await? {

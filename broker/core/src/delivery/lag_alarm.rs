@@ -44,7 +44,7 @@ impl LagAlarm {
         }
     }
 
-    /// Takes, once a second, the client ids that are `near` a limit, and those that are `losing`
+    /// Takes, once a second, some client ids that are `near` a limit, and some that are `losing`
     /// events. Two empty lists end the alarm at once.
     pub(super) fn report(&mut self, shard: &str, near: &[String], losing: &[String]) {
         let (level, loss_reports_left) = match (near, losing, self.loss_reports_left) {
@@ -64,9 +64,8 @@ impl LagAlarm {
             AlarmLevel::Losing => (losing, "are losing"),
         };
         if has_risen {
-            let count = consumers.len();
-            let clients = &consumers[..count.min(LOGGED_MAX)];
-            tracing::warn!(shard, count, ?clients, "Consumers {state} events");
+            let clients = &consumers[..consumers.len().min(LOGGED_MAX)];
+            tracing::warn!(shard, ?clients, "Consumers {state} events");
         }
         // Without client ids, because each role may read the problems.
         let reason = format!(

@@ -16,6 +16,7 @@
 mod absent_members;
 mod backlog_budget;
 mod choices;
+mod client_cursor;
 mod dispatch;
 mod effects;
 mod follow_ups;

@@ -138,12 +138,13 @@ impl MovingGroups {
                 });
             }
             // A member that has just left is no longer among the subscriptions.
+            let has_any = |home: &&Shard| {
+                let state = home.state.lock();
+                let mut readers = state.log_readers().referring_to(&source.name, None);
+                readers.any(|(_, session)| has_other(session))
+            };
             let mut homes = working_homes(shards, subscriptions).into_iter();
-            Some(
-                homes
-                    .find(|home| home.state.lock().log_readers().any(has_other))?
-                    .index,
-            )
+            Some(homes.find(has_any)?.index)
         };
         if let Some(home) = in_round.filter(works).or_else(on_its_way).or_else(in_queue) {
             self.groups.insert(group.to_owned(), home);

@@ -9,7 +9,7 @@
 //! home are sent in order.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use meridian_mqtt::topic::PROTOBUF;
 use meridian_shard::{Offset, log};
@@ -19,6 +19,8 @@ use crate::router::ShardIndex;
 
 /// Maximum size of one part, unless its first message alone is larger.
 const PART_BYTES_MAX: usize = 4 << 20;
+/// Sessions in one part, if each has one message. The home shard serves no client during a part.
+const PART_SESSIONS_MAX: usize = 500;
 
 /// Messages to enqueue, by home shard. Each has the offset of its event; the offsets rise.
 #[derive(Debug, Default)]
@@ -85,6 +87,7 @@ pub(super) fn parts(mut items: Vec<(Offset, SessionItem)>, upto: Offset) -> Vec<
     for of_event in items.chunk_by_mut(|one, next| one.0 == next.0) {
         of_event.sort_by_cached_key(|(_, item)| place_of(item));
     }
+    let items_max = items_max(&items);
     let mut parts = Vec::new();
     let mut part = Vec::new();
     let mut bytes = 0;
@@ -95,7 +98,7 @@ pub(super) fn parts(mut items: Vec<(Offset, SessionItem)>, upto: Offset) -> Vec<
         let Some((next, following)) = items.peek() else {
             break;
         };
-        if bytes + following.bytes() > PART_BYTES_MAX {
+        if bytes + following.bytes() > PART_BYTES_MAX || part.len() == items_max {
             let is_whole = *next > offset;
             let last = part.last().filter(|_| !is_whole);
             let upto_client = last.map(place_of).unwrap_or_default();
@@ -113,6 +116,21 @@ pub(super) fn parts(mut items: Vec<(Offset, SessionItem)>, upto: Offset) -> Vec<
         upto_client: String::new(),
     });
     parts
+}
+
+/// The number of items in one part. A session costs far more than a further message for it. So a
+/// round with many messages for each session is not cut, or the handover would never catch up.
+fn items_max(items: &[(Offset, SessionItem)]) -> usize {
+    // After the first part of `missed_events`, the home has no gap that would bring the others.
+    let tells_of_gap = |item: &SessionItem| item.loss.as_ref().is_some_and(|it| it.count > 1);
+    if items.len() <= PART_SESSIONS_MAX || items.iter().any(|(_, item)| tells_of_gap(item)) {
+        return usize::MAX;
+    }
+    let sessions: HashSet<&str> = items.iter().map(|(_, item)| &*item.client_id).collect();
+    match items.len() / sessions.len() * PART_SESSIONS_MAX < sessions.len() {
+        true => PART_SESSIONS_MAX,
+        false => usize::MAX,
+    }
 }
 
 #[cfg(test)]
@@ -182,6 +200,26 @@ mod tests {
             [(5, "0007\0$share/2/t", 4), (6, "", 1)],
             "what no share brings comes first"
         );
+    }
+
+    #[test]
+    fn a_message_to_a_fleet_is_cut_but_a_backlog_of_many_for_each_session_is_not() {
+        let lengths = |events: u64, sessions: usize| {
+            let of_event = |offset| (0..sessions).map(move |client| (offset, item(client, 10)));
+            let parts = split((0..events).flat_map(of_event).collect(), events);
+            Vec::from_iter(parts.iter().map(|part| part.items.len()))
+        };
+        assert_eq!(lengths(1, 1200), [500, 500, 200]);
+        assert_eq!(lengths(2, 1200), [500, 500, 500, 500, 400]);
+        assert_eq!(lengths(3, 1200), [3600]);
+        assert_eq!(lengths(5000, 1), [5000]);
+    }
+
+    #[test]
+    fn the_notices_of_a_gap_come_together() {
+        let mut items = Vec::from_iter((0..1200).map(|client| (5, item(client, 10))));
+        items[700].1.loss.get_or_insert_default().count = 9000;
+        assert_eq!(cuts(&split(items, 9)), [(9, "", 1200)]);
     }
 
     #[test]

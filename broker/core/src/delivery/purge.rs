@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use meridian_access::{Access, Rights, RuleClient};
 use meridian_mqtt::topic::TopicName;
-use meridian_shard::log;
+use meridian_shard::{ShardState, log};
 use tokio::sync::watch;
 
 use crate::bridge_state;
@@ -22,6 +22,8 @@ use crate::shards::{Shard, Shards};
 
 /// Interval between two checks for changed rules or new leaders.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Topics that are checked between two turns of the other tasks of the shards.
+const PAGE_TOPICS: usize = 256;
 
 /// Runs until `stop` is set.
 pub async fn run(shards: Arc<Shards>, access: Arc<Access>, mut stop: watch::Receiver<bool>) {
@@ -48,45 +50,51 @@ pub async fn run(shards: Arc<Shards>, access: Arc<Access>, mut stop: watch::Rece
     }
 }
 
-async fn purge(shards: &Shards, shard: &Shard, access: &Access) {
-    // Copied, so that the shard is not locked while the rules are evaluated.
-    let messages: Vec<(TopicName, log::ClearRetained)> = {
-        // Without a replica, this node leads no more, and the next leader checks the messages.
-        let Some(state) = shard.replica() else { return };
-        let messages = state.retained_of_users();
-        let known = messages.filter(|(topic, message)| {
-            // The rules do not apply to the state of a bridge.
-            message.publisher_rules.is_none()
-                && !bridge_state::is_state_of(&message.publisher, topic)
-        });
-        let one = |(topic, message): (&TopicName, &log::Message)| {
-            let clear = log::ClearRetained {
-                topic: message.topic.clone(),
-                publisher: message.publisher.clone(),
-                publisher_user: message.publisher_user.clone(),
-                received_ms: message.received_ms,
-            };
-            (topic.clone(), clear)
+/// Copies the messages among a page of topics, so that the shard is not locked while the rules are
+/// evaluated. Also returns the first topic of the next page.
+fn page(state: &ShardState, first: &str) -> (Vec<(TopicName, log::ClearRetained)>, Option<String>) {
+    let mut topics = state.retained_from(first);
+    let messages = topics.by_ref().take(PAGE_TOPICS);
+    let known = messages.filter_map(|(topic, message)| {
+        // The rules do not apply to the state of a bridge.
+        let message = message.filter(|it| {
+            it.publisher_rules.is_none() && !bridge_state::is_state_of(&it.publisher, topic)
+        })?;
+        let clear = log::ClearRetained {
+            topic: message.topic.clone(),
+            publisher: message.publisher.clone(),
+            publisher_user: message.publisher_user.clone(),
+            received_ms: message.received_ms,
         };
-        known.map(one).collect()
-    };
-    let mut rights: HashMap<(String, String), Arc<Rights>> = HashMap::new();
-    let mut cleared = 0_u64;
-    for (topic, clear) in messages {
-        let who = (clear.publisher.clone(), clear.publisher_user.clone());
-        let rights = rights.entry(who).or_insert_with(|| {
-            let client = RuleClient {
-                id: &clear.publisher,
-                user: Some(&clear.publisher_user),
-                region: shards.map().client_region(&clear.publisher),
-                own: None,
-            };
-            access.rights(client).0
-        });
-        if !rights.may_publish(&topic) {
-            shard.submit(log::command::Body::ClearRetained(clear)).await;
-            cleared += 1;
+        Some((topic.clone(), clear))
+    });
+    let known = known.collect();
+    (known, topics.next().map(|(it, _)| it.as_str().to_owned()))
+}
+
+async fn purge(shards: &Shards, shard: &Shard, access: &Access) {
+    let (mut next, mut cleared) = (Some(String::new()), 0_u64);
+    // Without a replica, this node leads no more, and the next leader checks the messages.
+    while let Some(read) = next.and_then(|first| shard.replica().map(|it| page(&it, &first))) {
+        let mut rights: HashMap<(String, String), Arc<Rights>> = HashMap::new();
+        next = read.1;
+        for (topic, clear) in read.0 {
+            let who = (clear.publisher.clone(), clear.publisher_user.clone());
+            let rights = rights.entry(who).or_insert_with(|| {
+                let client = RuleClient {
+                    id: &clear.publisher,
+                    user: Some(&clear.publisher_user),
+                    region: shards.map().client_region(&clear.publisher),
+                    own: None,
+                };
+                access.rights(client).0
+            });
+            if !rights.may_publish(&topic) {
+                shard.submit(log::command::Body::ClearRetained(clear)).await;
+                cleared += 1;
+            }
         }
+        tokio::task::yield_now().await;
     }
     if cleared > 0 {
         metrics::counter!("meridian_retained_purged_total").increment(cleared);
@@ -95,5 +103,42 @@ async fn purge(shards: &Shards, shard: &Shard, access: &Access) {
             cleared,
             "Deleted retained messages whose publishers are no longer authorized"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::{FenceCatalog, MemoryStore};
+
+    use super::*;
+
+    #[test]
+    fn the_pages_have_each_message_of_a_user_once() {
+        let retain = |number: usize| log::Command {
+            connection: None,
+            body: Some(log::command::Body::Publish(log::Publish {
+                message: Some(log::Message {
+                    topic: format!("state/{number:04}"),
+                    payload: "on".into(),
+                    retain: true,
+                    publisher_user: ["anna", ""][number % 2].to_owned(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            })),
+        };
+        let entry = log::Entry {
+            commands: (0..=PAGE_TOPICS).map(retain).collect(),
+            ..Default::default()
+        };
+        let mut store = MemoryStore::default();
+        let mut state = ShardState::restore("s", FenceCatalog::default(), &store);
+        state.apply(entry, &mut store, &mut Vec::new());
+        let (first, next) = page(&state, "");
+        let (second, end) = page(&state, &next.expect("a further page"));
+        let topics = first.into_iter().chain(second).map(|(_, it)| it.topic);
+        let expected = (0..=PAGE_TOPICS).step_by(2);
+        assert!(topics.eq(expected.map(|number| format!("state/{number:04}"))));
+        assert_eq!(end, None);
     }
 }

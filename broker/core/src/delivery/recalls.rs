@@ -146,10 +146,8 @@ impl GroupRecall<'_> {
             return None;
         }
         let (state, mut recalls) = (home.state.lock(), None);
-        for session in state
-            .log_readers()
-            .filter(|it| it.has_subscription(self.group))
-        {
+        let readers = state.log_readers().referring_to(&self.source.name, None);
+        for (_, session) in readers.filter(|(_, it)| it.has_subscription(self.group)) {
             let kinds = divided_kinds(session, &self.source.name, self.group);
             let outdated: Vec<_> = kinds
                 .filter(|kind| is_outdated(kind, self.division))

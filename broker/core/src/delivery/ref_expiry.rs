@@ -9,7 +9,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_shard::{EventRef, Offset, Reply, log, message_bytes};
 
@@ -27,8 +27,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Copies in one command, and the size of their events.
 const COPIES_MAX: u64 = 1024;
 const COPIES_BYTES_MAX: u64 = 512 << 10;
-/// Sessions whose commands are on their way at the same time.
+/// Sessions of one home whose commands are on their way at the same time.
 const SESSIONS_MAX: usize = 64;
+/// The alarm looks at so many sessions of a home for each limit: those that are nearest to it.
+const WATCHED_MAX: usize = 100;
 
 /// Keeps [`Shard::referred_from`] of `source` current, for ever.
 pub(super) async fn run(
@@ -71,7 +73,8 @@ pub(super) async fn run(
         if let Some(end) = source.state.lock().closed_at() {
             expiry.bounds.spare_below = end.0;
         }
-        expiry.free_events(&mut alarm).await;
+        expiry.report_lag(&mut alarm);
+        expiry.free_events().await;
     }
 }
 
@@ -127,17 +130,14 @@ impl RefExpiry<'_> {
             let is_stuck = is_down && self.stuck.contains(home.index, state.handed(name));
             let mut note = |offset: Option<_>| oldest = offset.into_iter().chain(oldest).min();
             note(state.orphans().oldest_offset(name));
-            for session in state.log_readers() {
-                note(session.oldest_offset(name));
-                note(
-                    session
-                        .awaits_shard(name, self.source.index.0.into())
-                        .then_some(Offset(0)),
-                );
-                // Its connection finds out that the events of its references are gone.
-                let referred = session.refs.oldest_offset(name).filter(|_| !is_stuck);
-                held = referred.map_or(held, |it| held.min(it.0));
-            }
+            let readers = state.log_readers();
+            note(readers.oldest_offset(name));
+            let mut replaying = readers.replaying();
+            let is_awaited = replaying.any(|it| it.awaits_shard(name, self.source.index.0.into()));
+            note(is_awaited.then_some(Offset(0)));
+            // The connections of a stuck home find out that their events are gone.
+            let referred = readers.oldest_referred(name).filter(|_| !is_stuck);
+            held = referred.map_or(held, |it| held.min(it.0));
         }
         // Replays and orphans notice by themselves that their events are gone.
         let held = oldest.map_or(held, |it| held.min(it.0.max(self.bounds.lost_below)));
@@ -145,41 +145,62 @@ impl RefExpiry<'_> {
         oldest.map(|oldest| oldest.0)
     }
 
-    async fn free_events(&self, alarm: &mut LagAlarm) {
+    fn report_lag(&self, alarm: &mut LagAlarm) {
         let (name, bounds) = (&self.source.name, self.bounds);
-        let (mut due, mut near, mut losing) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut near, mut losing) = (Vec::new(), Vec::new());
         let (copies_max, lengths) = (self.copies_max(), self.dispatch.offline_queue.lengths());
         for home in subscribed_homes(self.shards, &self.dispatch.subscriptions) {
             let state = home.state.lock();
-            for session in state.log_readers() {
-                let Some(oldest) = session.oldest_offset(name) else {
-                    continue;
-                };
+            for session in state.log_readers().furthest_behind(name, WATCHED_MAX) {
+                let oldest = session.oldest_offset(name).map_or(u64::MAX, |it| it.0);
                 let client_id = || session.record.client_id.clone();
-                due.extend((oldest.0 < bounds.spare_below).then(|| (home.index, client_id())));
                 let needs_log =
                     session.queue_len() > copies_max || !session.record.replays.is_empty();
                 let fill = lengths.fill(session, state.settings().queue_bytes_max);
-                let is_near = fill >= QueueFill::Near || needs_log && oldest.0 < bounds.near_below;
+                let is_near = fill >= QueueFill::Near || needs_log && oldest < bounds.near_below;
                 near.extend(is_near.then(client_id));
-                let loses = fill == QueueFill::Full || needs_log && oldest.0 < bounds.lost_below;
+                let loses = fill == QueueFill::Full || needs_log && oldest < bounds.lost_below;
                 losing.extend(loses.then(client_id));
             }
         }
         alarm.report(name, &near, &losing);
-        if due.is_empty() {
-            return;
+    }
+
+    async fn free_events(&self) {
+        let homes = subscribed_homes(self.shards, &self.dispatch.subscriptions);
+        let had_due = join_all(homes.into_iter().map(|home| self.free_events_in(home))).await;
+        if had_due.contains(&true) {
+            self.hold_log();
         }
-        due.retain(|(home, _)| !self.shards.get(*home).is_down());
-        let expire = |(home, client): (_, String)| async move {
-            if let Err(error) = self.expire(self.shards.get(home), &client).await {
-                tracing::debug!(shard = name, client, %error, "Could not free old events of a session yet");
+    }
+
+    /// Returns whether a session of `home` has referred to events that the log can spare.
+    async fn free_events_in(&self, home: &Shard) -> bool {
+        let (name, mut last) = (&self.source.name, None::<(Offset, String)>);
+        while !home.is_down() {
+            let mut due = {
+                let state = home.state.lock();
+                let after = last.as_ref().map(|(oldest, id)| (*oldest, id.as_str()));
+                let readers = state.log_readers().referring_to(name, after);
+                let due = readers.take_while(|(oldest, _)| oldest.0 < self.bounds.spare_below);
+                let due = due.map(|(oldest, it)| (oldest, it.record.client_id.clone()));
+                Vec::from_iter(due.take(SESSIONS_MAX))
+            };
+            let expire = async |client: &str| {
+                if let Err(error) = self.expire(home, client).await {
+                    tracing::debug!(shard = name, client, %error, "Could not free old events of a session yet");
+                }
+            };
+            join_all(due.iter().map(|(_, client)| expire(client))).await;
+            let is_full = due.len() == SESSIONS_MAX;
+            last = due.pop().or(last);
+            if !is_full {
+                break;
             }
-        };
-        futures::stream::iter(due)
-            .for_each_concurrent(SESSIONS_MAX, expire)
-            .await;
-        self.hold_log();
+            // Long queues need no command, so their pages would follow each other without a pause.
+            tokio::task::yield_now().await;
+        }
+        last.is_some()
     }
 
     /// The length up to which a queue gets copies although the log could keep its events.

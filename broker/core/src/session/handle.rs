@@ -133,6 +133,12 @@ impl SessionHandle {
         self.sent_upto.store(SENT_UNKNOWN, Ordering::Relaxed);
     }
 
+    /// Records that a connection has replaced a route, which the log may never get. The end of the
+    /// connection then copies all subscriptions of the home shard again.
+    pub fn note_replaced_route(&self) {
+        self.synced.store(0, Ordering::Relaxed);
+    }
+
     /// Notes that a connection has taken the queue entries up to `seq`, and may send them.
     pub fn note_taken(&self, seq: u64) {
         self.sent_upto.fetch_max(seq, Ordering::Relaxed);

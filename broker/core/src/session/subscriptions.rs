@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
 use meridian_mqtt::topic_tree::TopicTree;
+use meridian_raft::long_work;
 use meridian_shard::log;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -25,6 +26,9 @@ use super::route::{MessageSource, Route, RouteOptions};
 use super::shared::{Division, SharedStrategy};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::vehicles::FleetDescriptions;
+
+/// The size of a reference for one session in a command, approximately.
+const ITEM_BYTES: usize = 64;
 
 /// The group of recipients to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -331,17 +335,19 @@ impl Subscriptions {
         if has_unqueued && message.qos > QoS::AtMostOnce {
             self.unite(message, is_meant, audience, &mut plain);
         }
-        if plain.len() > 1 {
+        // A live recipient costs far less than an item for a queue.
+        let item_bytes = usize::from(audience == Audience::Queued) * ITEM_BYTES;
+        long_work(plain.len() * item_bytes, || {
             plain.sort_by_key(|found| Arc::as_ptr(&found.session).addr());
-        }
-        let mut plain = plain.into_iter().peekable();
-        while let Some(found) = plain.next() {
-            let mut to = Recipient::new(found, message);
-            while let Some(found) = plain.next_if(|next| Arc::ptr_eq(&next.session, &to.session)) {
-                to.add(found.options, message);
+            let mut plain = plain.into_iter().peekable();
+            while let Some(found) = plain.next() {
+                let mut to = Recipient::new(found, message);
+                while let Some(it) = plain.next_if(|next| Arc::ptr_eq(&next.session, &to.session)) {
+                    to.add(it.options, message);
+                }
+                each(to);
             }
-            each(to);
-        }
+        });
         for members in by_group(shared) {
             each(self.choose_next(&members, message));
         }

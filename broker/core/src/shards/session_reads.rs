@@ -82,20 +82,28 @@ impl Question for LogReadersQuestion {
         shard: &Shard,
         query: Self::Query,
     ) -> Result<Self::Answer, String> {
-        let (mut answer, mut bytes) = (v1::LogReaders::default(), 0);
-        for session in shard.answering_replica()?.log_readers() {
-            let oldest = session.oldest_offset(&shard.name).map(|offset| offset.0);
-            answer.oldest_offset = oldest.into_iter().chain(answer.oldest_offset).min();
-            let (client_id, owner) = (&session.record.client_id, &session.record.owner);
-            let lags = session
-                .oldest_queued_ms()
-                .is_some_and(|it| Some(it) <= query.upto_ms);
-            if lags && *client_id > query.after && bytes < ANSWER_BYTES_MAX {
-                bytes += client_id.len() + owner.len();
-                answer.lagging.insert(client_id.clone(), owner.clone());
-            }
+        let oldest = (shard.answering_replica()?.log_readers()).oldest_offset(&shard.name);
+        let (mut lagging, mut bytes) = (BTreeMap::new(), 0);
+        if let Some(upto_ms) = query.upto_ms {
+            let mut note = |session: &StoredSession| {
+                let (client_id, owner) = (&session.record.client_id, &session.record.owner);
+                if session.oldest_queued_ms().is_some_and(|it| it <= upto_ms) {
+                    bytes += client_id.len() + owner.len();
+                    lagging.insert(client_id.clone(), owner.clone());
+                }
+                match bytes < ANSWER_BYTES_MAX {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            };
+            shard.visit_log_readers(&query.after, &mut note).await;
+            // The excerpt that takes the place of a replica lacks sessions.
+            drop(shard.answering_replica()?);
         }
-        Ok(answer)
+        Ok(v1::LogReaders {
+            lagging,
+            oldest_offset: oldest.map(|offset| offset.0),
+        })
     }
 }
 
@@ -125,6 +133,28 @@ impl Shard {
         self.visit_pages(after, page).await
     }
 
+    /// The same for the sessions that need event logs.
+    pub async fn visit_log_readers(
+        &self,
+        after: &str,
+        visit: &mut (dyn FnMut(&StoredSession) -> ControlFlow<()> + Send),
+    ) -> bool {
+        let page = |state: &ShardState, after: &str| {
+            let readers = state.log_readers().after(after);
+            last_of_page(readers.map(|it| (it.record.client_id.as_str(), visit(it))))
+        };
+        self.visit_pages(after, page).await
+    }
+
+    /// Visits the headings of all sessions, also of one that becomes whole or absent meanwhile.
+    pub async fn visit_headings(
+        &self,
+        visit: &mut (dyn FnMut(&str, &v1::SessionHeading) + Send),
+    ) -> bool {
+        self.visit_pages("", |state, after| heading_page(state, after, visit))
+            .await
+    }
+
     /// `visit_page` returns the client id after which the visit goes on.
     async fn visit_pages(
         &self,
@@ -151,6 +181,29 @@ fn stored_page(
 ) -> Option<String> {
     let sessions = state.sessions_after(after);
     last_of_page(sessions.map(|session| (session.record.client_id.as_str(), visit(session))))
+}
+
+fn heading_page(
+    state: &ShardState,
+    after: &str,
+    visit: &mut (dyn FnMut(&str, &v1::SessionHeading) + Send),
+) -> Option<String> {
+    let mut whole = state.sessions_after(after).peekable();
+    let mut absent = state.absent_sessions().after(after).peekable();
+    let visits = std::iter::from_fn(|| {
+        let next_absent = absent.peek().map(|(id, _)| *id);
+        match whole.next_if(|it| next_absent.is_none_or(|id| *it.record.client_id < *id)) {
+            Some(session) => {
+                visit(&session.record.client_id, &session.heading());
+                Some(session.record.client_id.as_str())
+            }
+            None => absent
+                .next()
+                .inspect(|(id, it)| visit(id, it))
+                .map(|it| it.0),
+        }
+    });
+    last_of_page(visits.map(|id| (id, ControlFlow::Continue(()))))
 }
 
 /// Makes the visits of one page. Returns its last client id, if it is full and no visit breaks.
@@ -228,12 +281,7 @@ impl Shards {
             offsets.extend(own.oldest_offset.map(Offset));
         }
         for state in self.iter().filter_map(Shard::home_state) {
-            offsets.extend(
-                state
-                    .log_readers()
-                    .filter_map(|it| it.oldest_offset(&source.name))
-                    .min(),
-            );
+            offsets.extend(state.log_readers().oldest_offset(&source.name));
             offsets.extend(state.orphans().oldest_offset(&source.name));
         }
         Ok(offsets.into_iter().min())
@@ -276,5 +324,31 @@ mod tests {
             stored_page(&state, "", &mut |_| ControlFlow::Break(())),
             None
         );
+    }
+
+    #[test]
+    fn the_pages_of_headings_have_the_whole_and_the_absent_sessions_in_order() {
+        let ids: Vec<String> = (0..=VISITED_MAX).map(|at| format!("van-{at:04}")).collect();
+        let row = |(at, id): (usize, &String)| {
+            let record = log::Session {
+                client_id: id.clone(),
+                ..Default::default()
+            };
+            v1::ExcerptRow {
+                key: format!("s/{id}").into(),
+                content: Some(match at % 3 {
+                    0 => v1::excerpt_row::Content::Value(record.encode_to_vec().into()),
+                    _ => v1::excerpt_row::Content::Heading(Default::default()),
+                }),
+            }
+        };
+        let mut state = ShardState::restore("s", FenceCatalog::default(), &MemoryStore::default());
+        let rows = ids.iter().enumerate().map(row).collect();
+        state.show_excerpt(rows, log::ShardMeta::default(), true);
+        let mut visited = Vec::new();
+        let mut note = |id: &str, _: &v1::SessionHeading| visited.push(id.to_owned());
+        let last = heading_page(&state, "", &mut note).expect("a full page");
+        assert_eq!(heading_page(&state, &last, &mut note), None);
+        assert_eq!(visited, ids);
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
+use meridian_proto::cluster::v1::SessionHeading;
 use meridian_shard::log::{self, command::Body};
 
 use super::error::{RemovalError, propose};
@@ -42,15 +43,7 @@ impl<'a> SessionEnds<'a> {
             if !node.shards.catch_up_sessions(shard, CATCH_UP_TIMEOUT).await {
                 return Err(RemovalError::NoLeader);
             }
-            let state = shard.home_state().ok_or(RemovalError::NoLeader)?;
-            let whole = state
-                .sessions()
-                .map(|it| (&*it.record.client_id, it.heading()));
-            let absent = state
-                .absent_sessions()
-                .iter()
-                .map(|(id, it)| (id, it.clone()));
-            for (client_id, session) in whole.chain(absent) {
+            let mut note = |client_id: &str, session: &SessionHeading| {
                 if (pass == RemovalPass::Last || session.node.is_none())
                     && owner.has_session(client_id, &session.owner)
                 {
@@ -60,7 +53,10 @@ impl<'a> SessionEnds<'a> {
                     };
                     commands.push((shard, Body::EndSession(end)));
                 }
-            }
+            };
+            let is_complete = shard.visit_headings(&mut note).await;
+            let state = shard.home_state().filter(|_| is_complete);
+            let state = state.ok_or(RemovalError::NoLeader)?;
             for once in state.leaving_wills() {
                 if state
                     .leaving_will(&once)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use meridian_base::clock::wall_ms;
 use meridian_base::limit_log::Limit;
@@ -205,7 +206,9 @@ impl ClientSubscriptions {
         // Most scans end at once, and a new subscription is owed nothing anyway.
         let new: BTreeSet<&String> = subscriptions.iter().map(|new| &new.filter).collect();
         scans.retain(|scan| !scan.owed.is_empty() || !new.contains(&scan.filter));
+        let has_format_7 = scope.broker.shards.have_format_7.load(Ordering::Acquire);
         let additions = log::Subscribe {
+            keeps_unchanged: has_format_7 && !subscriptions.is_empty(),
             subscriptions,
             retained,
             scans,
@@ -414,6 +417,8 @@ fn put_in_place(
     subscriptions.insert(Arc::clone(route));
     if is_new {
         handle.filters.lock().insert(filter.clone());
+    } else {
+        handle.note_replaced_route();
     }
     // One offset is the first event and the end of the retained messages. Between two offsets,
     // messages would be neither.

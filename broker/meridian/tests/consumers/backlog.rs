@@ -123,6 +123,29 @@ fn a_session_with_few_messages_holds_no_log_and_gets_them_after_their_events_are
 }
 
 #[test]
+fn a_message_to_a_whole_offline_fleet_holds_no_log_and_comes_once_to_each_device() {
+    // More than one part of the handover, and more than one page of old references.
+    let ids = Vec::from_iter((0..520).map(|number| format!("van-{number}")));
+    let mut node = start("max_events = 1000\n");
+    let in_parallel = |each: &(dyn Fn(&str) + Sync)| {
+        std::thread::scope(|threads| {
+            for part in ids.chunks(65) {
+                threads.spawn(move || part.iter().for_each(|id| each(id)));
+            }
+        });
+    };
+    let news = ["gps/hel/all/note"];
+    in_parallel(&|id| drop(subscribed(&node, Version::V5, persistent(id), &news)));
+    let to_all: Kind = |number| ("gps/hel/all/note".to_owned(), number.to_string());
+    publish(&node, to_all, 0..1);
+    publish(&node, note, 0..1500);
+    wait_for_deletion(&node, "hel");
+    node.kill_and_restart();
+    publish(&node, to_all, 1..2);
+    in_parallel(&|id| assert_eq!(take(&mut resume(&node, Version::V5, id), 2), [0, 1], "{id}"));
+}
+
+#[test]
 fn a_forgotten_device_is_in_no_backlog_and_no_replay() {
     let node = start("");
     subscribe_and_leave(&node, "away", &[POSITIONS]);

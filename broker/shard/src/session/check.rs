@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use super::log_readers::ReaderIndex;
 use super::subscriptions::OwnRecords;
 use super::{StoredSession, StoredSessions, run_of};
 use crate::message::{MessageTotals, expires_ms, message_bytes};
@@ -24,8 +25,7 @@ impl StoredSessions {
             }
             kept = kept + session.kept();
         }
-        let readers = self.by_client.iter().filter(|(_, it)| it.reads_log());
-        assert!(readers.map(|(id, _)| id).eq(&self.log_readers));
+        assert_eq!(self.readers, ReaderIndex::of(self.iter()));
         self.orphans.refs.check(self.orphans.next_seq);
         assert_eq!(self.timers, timers, "the due times of sessions");
         assert_eq!(self.connected, connected, "the nodes of connected sessions");

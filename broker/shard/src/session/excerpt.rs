@@ -204,7 +204,7 @@ impl StoredSessions {
         if let Some((client_id, session)) = self.by_client.remove_entry(client_id) {
             self.uncount(run_of(&session.record));
             self.kept.change(session.kept(), MessageTotals::default());
-            self.log_readers.remove(&client_id);
+            self.readers.remove(&client_id);
             let epoch = SessionEpoch(session.record.epoch);
             effects.push(Effect::SessionLeft { client_id, epoch });
         }
@@ -230,10 +230,10 @@ impl StoredSession {
                 effects.push(Effect::SessionChanged { client_id, ended });
             }
             SessionRow::Copy(seq) => {
-                self.queue_bytes -= self.queue.remove(&seq).as_ref().map_or(0, bytes_of);
+                self.queue_bytes -= self.queue.remove(&seq).as_deref().map_or(0, bytes_of);
                 if let Some(entry) = value.and_then(|value| log::QueueEntry::decode(value).ok()) {
                     self.queue_bytes += bytes_of(&entry);
-                    self.queue.insert(seq, entry);
+                    self.queue.insert(seq, Box::new(entry));
                     self.none_expires_before_ms = i64::MIN;
                 }
             }

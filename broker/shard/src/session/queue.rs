@@ -101,18 +101,16 @@ impl StoredSessions {
             }
             return;
         };
-        if let Some(session) = self.current(&item.client_id, item.session_epoch) {
-            if session.has_unsubscribed(&queued, revisions.matched) {
-                return;
+        let mut queued = Some(queued);
+        self.change_queue(&item.client_id, item.session_epoch, |session, _| {
+            let wanted =
+                (queued.take()).filter(|it| !session.has_unsubscribed(it, revisions.matched));
+            if let Some(wanted) = wanted {
+                session.enqueue(wanted, item.loss, limits, writes, effects);
             }
-            let before = session.kept();
-            session.enqueue(queued, item.loss, limits, writes, effects);
-            let after = session.kept();
-            self.kept.change(before, after);
-        } else if !queued.groups.is_empty() {
-            // The session has ended since it was chosen.
-            self.returned.push(queued);
-        }
+        });
+        // The session has ended since it was chosen.
+        (self.returned).extend(queued.filter(|queued| !queued.groups.is_empty()));
     }
 
     pub(crate) fn settle(
@@ -141,7 +139,7 @@ impl StoredSessions {
         let mut visits = 0;
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         for (client_id, session) in self.by_client.range::<str, _>(behind) {
-            let messages = session.queue.values().filter_map(message_of);
+            let messages = session.queue.values().filter_map(|it| message_of(it));
             search.devices.extend(messages.filter_map(&device_of));
             search.upto.clone_from(client_id);
             visits += 1 + session.queue.len();
@@ -168,6 +166,7 @@ impl StoredSessions {
             let before = session.kept();
             session.erase(&is_selected, writes);
             self.kept.change(before, session.kept());
+            self.readers.update(session);
         }
     }
 }
@@ -189,7 +188,7 @@ impl StoredSession {
             if let Some(entry) = self.queue.get_mut(seq) {
                 self.queue_bytes -= bytes_of(entry);
                 // Only the packet identifier is still needed [MQTT-4.3.3-8].
-                *entry = log::QueueEntry {
+                **entry = log::QueueEntry {
                     queued: None,
                     released: true,
                 };
@@ -259,7 +258,7 @@ impl StoredSession {
             &keys::numbered(keys::QUEUE, &self.record.client_id, seq),
             &entry.encode_to_vec(),
         );
-        self.queue.insert(seq, entry);
+        self.queue.insert(seq, Box::new(entry));
     }
 
     /// Lets the client's connection look at the queue.
@@ -373,7 +372,7 @@ impl StoredSession {
                 released: false,
             };
             writes.put(&key, &entry.encode_to_vec());
-            self.queue.insert(seq, entry);
+            self.queue.insert(seq, Box::new(entry));
         }
     }
 

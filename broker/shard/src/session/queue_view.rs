@@ -73,7 +73,7 @@ impl StoredSession {
         std::iter::from_fn(move || {
             let next_ref = refs.peek().map_or(u64::MAX, |(seq, _)| *seq);
             match copies.next_if(|(seq, _)| **seq < next_ref) {
-                Some((seq, entry)) => Some((*seq, QueueItem::Copy(Box::new(entry.clone())))),
+                Some((seq, entry)) => Some((*seq, QueueItem::Copy(entry.clone()))),
                 None => (refs.next()).map(|(seq, event)| (seq, QueueItem::Ref(event))),
             }
         })

@@ -75,6 +75,11 @@ impl RefQueue {
         Some(Offset(*offset))
     }
 
+    /// The same for each shard that has events of the references.
+    pub(super) fn oldest_offsets(&self) -> impl Iterator<Item = (&str, Offset)> {
+        (self.sources()).filter_map(|source| Some((source, self.oldest_offset(source)?)))
+    }
+
     /// The `max` references with the lowest offsets of shard `source`, in the order of these.
     #[must_use]
     pub fn oldest(&self, source: &str, max: usize) -> Vec<(u64, EventRef)> {

@@ -3,6 +3,8 @@
 //! `handover ─► **refs** ─► settled, orphaned, copied or lost`. References and copies share the
 //! sequence numbers of their queue.
 
+use std::collections::BTreeMap;
+
 use super::orphans::Orphans;
 use super::ref_block::{EventRef, RefBlock};
 use super::ref_queue::{PARKED_FROM, RefRows};
@@ -22,11 +24,6 @@ impl<'a> RefRows<'a> {
 }
 
 impl StoredSessions {
-    /// The sessions that need event logs: for references, or for a replay.
-    pub(crate) fn log_readers(&self) -> impl Iterator<Item = &StoredSession> {
-        self.log_readers.iter().map(|id| &self.by_client[id])
-    }
-
     /// Changes the queue or the replays of a session, unless it has ended.
     pub(super) fn change_queue<T>(
         &mut self,
@@ -36,13 +33,13 @@ impl StoredSessions {
     ) -> Option<T> {
         let session = self.by_client.get_mut(client_id);
         let session = session.filter(|session| session.record.epoch == epoch)?;
-        let (kept, has_read) = (session.kept(), session.reads_log());
+        let kept = session.kept();
         let result = change(session, &mut self.orphans);
         self.kept.change(kept, session.kept());
-        if session.reads_log() && !has_read {
-            self.log_readers.insert(client_id.to_owned());
-        } else if has_read && !session.reads_log() {
-            self.log_readers.remove(client_id);
+        self.readers.update(session);
+        if session.queue.is_empty() {
+            // An emptied B-tree keeps its root, and most queues stay empty.
+            session.queue = BTreeMap::new();
         }
         Some(result)
     }
@@ -132,10 +129,6 @@ impl StoredSessions {
 }
 
 impl StoredSession {
-    pub(super) fn reads_log(&self) -> bool {
-        !self.refs.is_empty() || !self.record.replays.is_empty()
-    }
-
     /// Whether the session still takes a message for which `group` has chosen it at `revision`.
     fn takes(&self, group: &str, revision: Option<u64>) -> bool {
         let may_have_left_since = self.record.away_revision > revision;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use meridian_mqtt::topic::TopicFilter;
 use prost::Message as _;
 
-use super::{QueueLimits, StoredSession, StoredSessions};
+use super::{QueueLimits, StoredSession, StoredSessions, event_topics};
 use crate::effect::{Effect, Reply};
 use crate::store::Writes;
 use crate::{keys, log};
@@ -125,12 +125,28 @@ impl StoredSession {
         writes: &mut dyn Writes,
         change: impl FnOnce(&mut log::Subscription),
     ) -> bool {
-        let own = (self.own_records.as_ref()).and_then(|own| own.by_filter.get(filter));
-        let mut in_record = self.record.subscriptions.iter();
-        let found = own.or_else(|| in_record.find(|known| known.filter == filter));
-        found.cloned().is_some_and(|mut subscription| {
+        (self.subscription(filter).cloned()).is_some_and(|mut subscription| {
             change(&mut subscription);
             self.subscribe(subscription, writes)
+        })
+    }
+
+    fn subscription(&self, filter: &str) -> Option<&log::Subscription> {
+        let own = (self.own_records.as_ref()).and_then(|own| own.by_filter.get(filter));
+        let mut in_record = self.record.subscriptions.iter();
+        own.or_else(|| in_record.find(|known| known.filter == filter))
+    }
+
+    /// Whether `new` is a subscription that the session has, apart from its revision. Most clients
+    /// repeat theirs with each connection.
+    fn has_unchanged(&self, new: &log::Subscription) -> bool {
+        self.subscription(&new.filter).is_some_and(|known| {
+            let revision = known.revision;
+            *known
+                == log::Subscription {
+                    revision,
+                    ..new.clone()
+                }
         })
     }
 
@@ -154,7 +170,11 @@ impl StoredSession {
         }
         match known {
             Some(at) => in_record[at] = new,
-            None => in_record.push(new),
+            None => {
+                // Most sessions have one subscription, and a list would get room for four.
+                in_record.reserve_exact(1);
+                in_record.push(new);
+            }
         }
         true
     }
@@ -214,50 +234,38 @@ impl StoredSessions {
     pub(crate) fn newer_sees(&self, enqueue: &log::Enqueue) -> bool {
         // If the handover ends within event `upto`, that event is included.
         let upto = enqueue.upto + u64::from(!enqueue.upto_client.is_empty());
-        let since = self.newer_since(
-            (enqueue.source.as_str(), enqueue.source_at),
-            &enqueue.taken_back,
-            enqueue.revision,
-        );
-        since.is_some_and(|since| since < upto)
+        let source = (enqueue.source.as_str(), enqueue.source_at);
+        self.newer_than(enqueue.revision).any(|subscription| {
+            let may_match = |since: u64| {
+                let (first, mut topics) = (since.max(enqueue.from), enqueue.topics.iter());
+                topics.all(|topics| event_topics::may_match(topics, &subscription.filter, first))
+            };
+            first_offset(subscription, source, &enqueue.taken_back)
+                .is_some_and(|since| since < upto && may_match(since))
+        })
     }
 
     /// The first offset of shard `source` that subscriptions newer than `revision` may match. `at`
     /// is the place of the shard in the map, and `taken_back` is as in [`log::Enqueue`].
     pub(crate) fn newer_since(
         &self,
-        (source, at): (&str, u32),
+        source: (&str, u32),
         taken_back: &[String],
         revision: u64,
     ) -> Option<u64> {
-        let since = |subscription: &log::Subscription| match subscription.since.get(source) {
-            Some(since) => Some(*since),
-            // A shard that was added to the map after the subscription is covered from its first
-            // event on, and so is one that has taken back the topics of a removed shard. Any other
-            // shard without an offset is not covered. Subscriptions from an older version have no
-            // number of shards.
-            None => {
-                let is_later = subscription.shards > 0 && at >= subscription.shards;
-                let mut removed = taken_back.iter();
-                let covers = is_later || removed.any(|of| subscription.since.contains_key(of));
-                covers.then_some(0)
-            }
-        };
+        let newer = self.newer_than(revision);
+        (newer.filter_map(|subscription| first_offset(subscription, source, taken_back))).min()
+    }
+
+    fn newer_than(&self, revision: u64) -> Box<dyn Iterator<Item = &log::Subscription> + '_> {
         if revision < self.recent_from {
-            let revisions = revision + 1..=u64::MAX;
-            let sessions = self.by_client.values();
-            let newer = sessions.flat_map(|session| session.subscriptions_of(revisions.clone()));
-            return newer.filter_map(since).min();
+            let later = move |it| StoredSession::subscriptions_of(it, revision + 1..=u64::MAX);
+            return Box::new(self.iter().flat_map(later));
         }
         let newer = self.recent.iter().rev();
-        newer
-            .take_while(|(subscribed, _)| *subscribed > revision)
-            .filter_map(|(subscribed, client_id)| {
-                let session = self.by_client.get(client_id)?;
-                let made = session.subscriptions_of(*subscribed..=*subscribed);
-                made.filter_map(since).min()
-            })
-            .min()
+        let newer = newer.take_while(move |(subscribed, _)| *subscribed > revision);
+        let sessions = newer.filter_map(|(at, client_id)| Some((*at, self.get(client_id)?)));
+        Box::new(sessions.flat_map(|(at, session)| session.subscriptions_of(at..=at)))
     }
 
     /// Begins the next revision, in which the subscriptions of `client_id` have changed.
@@ -284,6 +292,11 @@ impl StoredSessions {
             let mut is_changed = !subscribe.replays.is_empty();
             (session.record.replays).extend_from_slice(&subscribe.replays);
             for new in &subscribe.subscriptions {
+                // With a new revision, each handover would read its events since the subscription's
+                // beginning again.
+                if subscribe.keeps_unchanged && session.has_unchanged(new) {
+                    continue;
+                }
                 let new = log::Subscription {
                     revision,
                     ..new.clone()
@@ -351,4 +364,22 @@ impl StoredSessions {
         });
         Reply::Done
     }
+}
+
+/// The first offset of a shard that `subscription` may match. See [`StoredSessions::newer_since`].
+fn first_offset(
+    subscription: &log::Subscription,
+    (source, at): (&str, u32),
+    taken_back: &[String],
+) -> Option<u64> {
+    if let Some(since) = subscription.since.get(source) {
+        return Some(*since);
+    }
+    // A shard that was added to the map after the subscription is covered from its first event on,
+    // and so is one that has taken back the topics of a removed shard. Any other shard without an
+    // offset is not covered. Subscriptions from an older version have no number of shards.
+    let is_later = subscription.shards > 0 && at >= subscription.shards;
+    let mut removed = taken_back.iter();
+    let covers = is_later || removed.any(|of| subscription.since.contains_key(of));
+    covers.then_some(0)
 }

@@ -1,5 +1,7 @@
 //! Wills that are due: they wait until the shard of their topic has published them.
 
+use std::ops::Bound;
+
 use prost::Message as _;
 
 use super::StoredSessions;
@@ -8,11 +10,10 @@ use crate::store::Writes;
 use crate::{keys, log};
 
 impl StoredSessions {
-    /// The ids of the wills that have not been confirmed.
-    pub(crate) fn leaving(&self) -> impl Iterator<Item = log::Once> {
-        self.leaving
-            .keys()
-            .map(|(client_id, epoch)| will_name(client_id, *epoch))
+    /// The ids of the wills that have not been confirmed, from a client id and a connection on.
+    pub(crate) fn leaving(&self, first: Bound<(String, u64)>) -> impl Iterator<Item = log::Once> {
+        let later = self.leaving.range((first, Bound::Unbounded));
+        later.map(|((client_id, epoch), _)| will_name(client_id, *epoch))
     }
 
     /// The will of this connection, until it is confirmed.

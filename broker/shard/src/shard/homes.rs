@@ -83,16 +83,31 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        if !self.may_begin(&open) {
-            // An existing session stays here.
-            self.sessions.expire(self.now_ms, writes, effects);
-            if self.sessions.get(&open.client_id).is_none() {
-                return moved(log::command::Body::OpenSession(open));
-            }
+        let may_begin = self.may_begin(&open);
+        // A will that is due must not be cancelled because the ticks have not come to it yet.
+        if !may_begin || self.settings.limits_expiries {
+            self.expire_client(&open.client_id, writes, effects);
+        }
+        // An existing session stays here.
+        if !may_begin && self.sessions.get(&open.client_id).is_none() {
+            return moved(log::command::Body::OpenSession(open));
         }
         self.next_epoch = self.next_epoch.max(open.pointer_epoch.unwrap_or(0));
         self.sessions
             .open(&open, &mut self.next_epoch, self.now_ms, writes, effects)
+    }
+
+    pub(super) fn close_session(
+        &mut self,
+        close: &log::CloseSession,
+        writes: &mut dyn Writes,
+        effects: &mut Vec<Effect>,
+    ) -> Reply {
+        let reply = self.sessions.close(close, self.now_ms, writes, effects);
+        if reply == Reply::Done {
+            self.expire_client(&close.client_id, writes, effects);
+        }
+        reply
     }
 
     fn may_begin(&self, open: &log::OpenSession) -> bool {

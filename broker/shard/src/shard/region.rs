@@ -54,11 +54,8 @@ impl ShardState {
         self.expect_replica();
         let devices = self.engine.device_count() + self.engine.leaving_devices().count();
         // The ids of published wills return with the region.
-        let publications = self
-            .exactly_once_ids
-            .iter()
-            .filter(|once| once.packet_id != 0);
-        let unfinished = publications.count() + self.sessions.leaving().count();
+        let publications = self.names().filter(|once| once.packet_id != 0);
+        let unfinished = publications.count() + self.leaving_wills().count();
         Contents {
             devices: devices as u64,
             sessions: self.sessions.iter().count() as u64,
@@ -173,25 +170,24 @@ impl ShardState {
             let key = keys::named(keys::CONNECTION, &connection.client_id);
             is_next(&key).then(|| (key, connection.encode_to_vec()))
         });
-        let devices = self.devices_of(region).into_iter().filter_map(|device| {
-            let key = keys::named(keys::DEVICE, &device);
-            is_next(&key).then_some((key, self.engine.device_state(&device)?))
+        // Devices and topics are sorted only for a part that comes to them.
+        let devices = std::iter::once_with(|| self.devices_of(region)).flatten();
+        let devices = devices.filter_map(|device| {
+            let key = Some(keys::named(keys::DEVICE, &device)).filter(|key| is_next(key))?;
+            Some((key, self.engine.device_state(&device)?))
         });
         let leads = self.leader_terms.iter().filter_map(|(shard, term)| {
             let key = keys::named(keys::LEAD, shard);
             is_next(&key).then(|| (key, term.to_be_bytes().to_vec()))
         });
         let left = |topic: &str| self.regions.topic_left_with(topic) == Some(region);
-        let wills = self
-            .exactly_once_ids
-            .iter()
-            .filter(|once| once.packet_id == 0);
+        let wills = self.names().filter(|once| once.packet_id == 0);
         let wills = wills.filter_map(|once| {
             let key = keys::once(&once.client_id, once.epoch, once.packet_id);
             is_next(&key).then(|| (key, Vec::new()))
         });
-        let retained = self.retained.sorted(left);
-        let retained = retained.into_iter().filter_map(|(topic, retained)| {
+        let retained = std::iter::once_with(|| self.retained.sorted(left)).flatten();
+        let retained = retained.filter_map(|(topic, retained)| {
             let key = keys::named(keys::RETAINED, topic);
             is_next(&key).then(|| (key, retained.encode_to_vec()))
         });

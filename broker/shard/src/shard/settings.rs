@@ -48,6 +48,7 @@ pub(super) fn default_settings() -> log::Settings {
         infers_unseen: false,
         staggers_blocks: false,
         uses_long_ids: false,
+        limits_expiries: false,
         driving: None,
         stops: None,
         history: None,

@@ -1,6 +1,6 @@
 //! Read access for the leader, the router and queries. Nothing here changes replicated state.
 
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 
 use meridian_geo_engine::{
     Area, AreaPage, DeviceView, Fix, IdPage, KeySelection, PositionCache, Residence, SentId,
@@ -16,7 +16,7 @@ use crate::fences::FenceStore;
 use crate::message::MessageTotals;
 use crate::node_run::NodeRun;
 use crate::offset::Offset;
-use crate::session::{RefQueue, StoredSession};
+use crate::session::{LogReaders, RefQueue, StoredSession};
 use crate::store::Reads;
 use crate::{keys, log};
 
@@ -250,8 +250,9 @@ impl ShardState {
     }
 
     /// The sessions that need event logs: for references, or for a replay.
-    pub fn log_readers(&self) -> impl Iterator<Item = &StoredSession> {
-        self.sessions.log_readers()
+    #[must_use]
+    pub fn log_readers(&self) -> LogReaders<'_> {
+        LogReaders(&self.sessions)
     }
 
     /// The references of shared subscriptions that wait for other members.
@@ -280,7 +281,15 @@ impl ShardState {
 
     /// The ids of the wills that are not yet confirmed by the shard of their topic.
     pub fn leaving_wills(&self) -> impl Iterator<Item = log::Once> {
-        self.sessions.leaving()
+        self.sessions.leaving(Bound::Unbounded)
+    }
+
+    /// The same for the client ids after `client_id`, in order.
+    pub fn leaving_wills_after(
+        &self,
+        client_id: &str,
+    ) -> impl Iterator<Item = log::Once> + use<'_> {
+        (self.sessions).leaving(Bound::Excluded((client_id.to_owned(), u64::MAX)))
     }
 
     /// The will with this id, until it is confirmed.
@@ -292,11 +301,20 @@ impl ShardState {
     /// The exactly-once ids that await their release here: QoS 2 publications, and wills.
     pub fn names(&self) -> impl Iterator<Item = log::Once> {
         self.expect_replica();
-        self.exactly_once_ids.iter()
+        self.exactly_once_ids.iter(Bound::Unbounded)
+    }
+
+    /// The same for the client ids after `client_id`, in order.
+    pub fn names_after(&self, client_id: &str) -> impl Iterator<Item = log::Once> + use<'_> {
+        self.expect_replica();
+        self.exactly_once_ids.iter(Bound::Excluded(client_id))
     }
 
     /// The newest connection of each client that sent commands to this shard.
-    pub fn connections_after(&self, client_id: &str) -> impl Iterator<Item = &log::Connection> {
+    pub fn connections_after(
+        &self,
+        client_id: &str,
+    ) -> impl Iterator<Item = &log::Connection> + use<'_> {
         self.expect_replica();
         self.connections.after(client_id)
     }
@@ -377,10 +395,14 @@ impl ShardState {
         Some((position, Offset(next)))
     }
 
-    /// The retained messages that users have published.
-    pub fn retained_of_users(&self) -> impl Iterator<Item = (&TopicName, &log::Message)> {
+    /// The topics with retained messages from `first` on, each with its message if a user has
+    /// published it.
+    pub fn retained_from(
+        &self,
+        first: &str,
+    ) -> impl Iterator<Item = (&TopicName, Option<&log::Message>)> {
         self.expect_replica();
-        self.retained.owned()
+        self.retained.owned_from(first)
     }
 
     /// Number and bytes of the retained messages and of the messages in the sessions' queues.

@@ -472,6 +472,7 @@ fn settings(counts_messages: bool) -> Body {
         infers_unseen: counts_messages,
         staggers_blocks: counts_messages,
         uses_long_ids: counts_messages,
+        limits_expiries: counts_messages,
         driving: Some(log::DrivingRules {
             speed_limit_mps: Some(10.0),
             speeding_ms: 2000,

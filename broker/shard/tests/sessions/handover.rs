@@ -3,7 +3,7 @@
 
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
-use meridian_shard::{FenceCatalog, Reply, ShardState};
+use meridian_shard::{FenceCatalog, Offset, Reply, ShardState, event_topics};
 
 use super::{Shard, session};
 
@@ -113,6 +113,51 @@ fn a_handover_that_misses_a_newer_subscription_is_refused_as_stale() {
     shard.state = ShardState::restore("s", FenceCatalog::default(), &shard.store);
     assert_eq!(hand_over(&mut shard, 6, 7, before), Reply::Stale);
     assert_eq!(hand_over(&mut shard, 6, 7, after), Reply::Done);
+}
+
+#[test]
+fn a_newer_subscription_counts_only_if_it_may_match_a_topic_of_the_handover() {
+    for (known_from, topic, expected) in [
+        (4, "u", Reply::Done),
+        (4, "t", Reply::Stale),
+        (5, "u", Reply::Stale),
+    ] {
+        let mut shard = Shard::new();
+        let session = shard.open(session(10));
+        subscribe(&mut shard, session.epoch.0, 4);
+        let handover = Body::Enqueue(log::Enqueue {
+            source: "other".into(),
+            upto: 6,
+            topics: Some(event_topics(Offset(known_from), [topic].into_iter())),
+            ..Default::default()
+        });
+        assert_eq!(shard.apply(handover), expected, "{topic} from {known_from}");
+    }
+}
+
+#[test]
+fn a_subscription_that_a_client_only_repeats_is_not_newer() {
+    for (keeps_unchanged, since, expected) in [
+        (true, 4, Reply::Done),
+        (true, 3, Reply::Stale),
+        (false, 4, Reply::Stale),
+    ] {
+        let mut shard = Shard::new();
+        let session = shard.open(session(10));
+        subscribe(&mut shard, session.epoch.0, 4);
+        let before = shard.state.subscriptions_revision();
+        let mut repeated = shard.state.session("c").unwrap().record.subscriptions[0].clone();
+        repeated.revision = 0;
+        repeated.since.insert("other".to_owned(), since);
+        shard.apply(Body::Subscribe(log::Subscribe {
+            client_id: "c".into(),
+            session_epoch: session.epoch.0,
+            subscriptions: vec![repeated],
+            keeps_unchanged,
+            ..Default::default()
+        }));
+        assert_eq!(hand_over(&mut shard, 0, 6, before), expected);
+    }
 }
 
 #[test]

@@ -390,6 +390,7 @@ fn settings(input: &mut Unstructured<'_>) -> Result<log::Settings> {
         infers_unseen: true,
         staggers_blocks: true,
         uses_long_ids: true,
+        limits_expiries: true,
         driving: maybe(input, |input| {
             Ok(log::DrivingRules {
                 speed_limit_mps: maybe(input, |input| Ok(few(input, 60)? as f64))?,

@@ -242,10 +242,8 @@ fn a_connection_whose_end_a_snapshot_jumped_over_is_not_served_any_more() {
     }
 }
 
-/// Otherwise the session would get no message of the subscription while this node leads its shard.
-#[test]
-fn a_subscription_whose_end_did_not_reach_the_log_goes_on_after_the_connection() {
-    let effects = effects();
+/// A connection of this node whose session has the filter `gps/hel/x`, and the effect of its end.
+fn subscribed_connection(effects: &ShardEffects) -> (Arc<SessionHandle>, Effect) {
     let open = log::OpenSession {
         client_id: "c".into(),
         expiry_s: 60,
@@ -253,8 +251,8 @@ fn a_subscription_whose_end_did_not_reach_the_log_goes_on_after_the_connection()
         boot: 1,
         ..Default::default()
     };
-    apply(&effects, log::command::Body::OpenSession(open));
-    let record = record(&effects);
+    apply(effects, log::command::Body::OpenSession(open));
+    let record = record(effects);
     let subscription = log::Subscription {
         filter: "gps/hel/x".into(),
         ..Default::default()
@@ -266,23 +264,56 @@ fn a_subscription_whose_end_did_not_reach_the_log_goes_on_after_the_connection()
         retained: Vec::new(),
         ..Default::default()
     };
-    apply(&effects, log::command::Body::Subscribe(subscribe));
+    apply(effects, log::command::Body::Subscribe(subscribe));
     effects.restored();
-    let subscriptions = &effects.dispatch.subscriptions;
-    assert_eq!(subscriptions.len(), 1);
-
+    assert_eq!(effects.dispatch.subscriptions.len(), 1);
     let session = effects.registry.get("c").expect("the state has it");
     session.open(connection(), Some(ConnectionEpoch(record.connection_epoch)));
+    let closed = Effect::SessionClosed {
+        client_id: "c".into(),
+        connection_epoch: ConnectionEpoch(record.connection_epoch),
+    };
+    (session, closed)
+}
+
+/// Otherwise the session would get no message of the subscription while this node leads its shard.
+#[test]
+fn a_subscription_whose_end_did_not_reach_the_log_goes_on_after_the_connection() {
+    let effects = effects();
+    let (session, closed) = subscribed_connection(&effects);
+    let subscriptions = &effects.dispatch.subscriptions;
     // The connection handles UNSUBSCRIBE, and the home shard does not answer.
     let filter = TopicFilter::from_static("gps/hel/x");
     assert!(subscriptions.remove(&session, &filter));
     assert!(session.filters.lock().remove(&filter));
-    effects.effects(vec![Effect::SessionClosed {
-        client_id: "c".into(),
-        connection_epoch: ConnectionEpoch(record.connection_epoch),
-    }]);
+    effects.effects(vec![closed]);
     assert!(session.filters.lock().contains(&filter));
     assert_eq!(subscriptions.len(), 1);
+}
+
+#[test]
+fn a_subscription_whose_change_did_not_reach_the_log_is_restored_after_the_connection() {
+    let effects = effects();
+    let (session, closed) = subscribed_connection(&effects);
+    let subscriptions = &effects.dispatch.subscriptions;
+    let filter = TopicFilter::from_static("gps/hel/x");
+    let options = || {
+        subscriptions
+            .get(&session, &filter)
+            .expect("a route")
+            .options
+    };
+    let logged = options();
+    let changed = RouteOptions {
+        qos: QoS::ExactlyOnce,
+        ..logged
+    };
+    let reach = Reach::One(ShardIndex(0));
+    let route = Route::new(Arc::clone(&session), filter.clone(), changed, &reach);
+    subscriptions.insert(Arc::new(route));
+    session.note_replaced_route();
+    effects.effects(vec![closed]);
+    assert_eq!(options().qos, logged.qos);
 }
 
 #[test]
