@@ -343,7 +343,7 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        self.expire_due(writes, effects);
+        self.expire_at_tick(writes, effects);
         self.expire_holds(writes, effects);
         self.append_absence_alerts(writes, effects);
         self.append_elapsed_alerts(writes, effects);

@@ -106,6 +106,7 @@ impl ShardState {
         let reply = self.sessions.close(close, self.now_ms, writes, effects);
         if reply == Reply::Done {
             self.expire_client(&close.client_id, writes, effects);
+            self.expire_some_sessions(writes, effects);
         }
         reply
     }

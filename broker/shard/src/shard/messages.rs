@@ -43,6 +43,7 @@ impl ShardState {
     ) {
         detach(&mut message);
         if message.retain {
+            self.expire_some_retained(writes);
             self.retained
                 .put_message(&message, self.events.next, writes);
         }

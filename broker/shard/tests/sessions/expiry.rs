@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Has 2,500 offline sessions that end in 60 s, with wills that are due in 30 s.
+/// Has 600 offline sessions that end in 60 s, with wills that are due in 30 s.
 fn parked_fleet(limits_expiries: bool) -> Shard {
     let mut shard = Shard::new();
     shard.apply(Body::Settings(log::Settings {
@@ -15,19 +15,8 @@ fn parked_fleet(limits_expiries: bool) -> Shard {
         let applied = (shard.state).apply(entry, &mut shard.store, &mut shard.effects);
         applied.replies.into_iter().next()
     };
-    for client_id in (0..2500).map(|number| format!("van-{number:04}")) {
-        let message = log::Message {
-            topic: client_id.clone(),
-            payload: Bytes::from_static(b"parked"),
-            retain: true,
-            received_ms: 1_000_000,
-            message_expiry_s: Some(60),
-            ..Default::default()
-        };
-        apply(Body::Publish(log::Publish {
-            message: Some(message),
-            ..Default::default()
-        }));
+    for client_id in (0..600).map(|number| format!("van-{number:04}")) {
+        apply(retain(&client_id));
         let Some(Reply::Opened(opened)) = apply(Body::OpenSession(named(&client_id))) else {
             panic!("{client_id} has no session");
         };
@@ -40,6 +29,22 @@ fn parked_fleet(limits_expiries: bool) -> Shard {
         }));
     }
     shard
+}
+
+/// A retained message that expires with the sessions.
+fn retain(topic: &str) -> Body {
+    let message = log::Message {
+        topic: topic.to_owned(),
+        payload: Bytes::from_static(b"parked"),
+        retain: true,
+        received_ms: 1_000_000,
+        message_expiry_s: Some(60),
+        ..Default::default()
+    };
+    Body::Publish(log::Publish {
+        message: Some(message),
+        ..Default::default()
+    })
 }
 
 fn named(client_id: &str) -> log::OpenSession {
@@ -57,11 +62,11 @@ fn left(shard: &Shard) -> [usize; 2] {
 fn each_tick_ends_a_part_and_the_next_one_is_due_at_once() {
     let mut shard = parked_fleet(true);
     shard.now_ms += 60_000;
-    for expected in [1500, 500, 0] {
+    for expected in [350, 100, 0] {
         assert!(shard.state.next_due_ms(shard.now_ms).is_some());
         shard.pass(0);
         assert_eq!(left(&shard), [expected; 2]);
-        assert_eq!(shard.wills(), 2500 - expected);
+        assert_eq!(shard.wills(), 600 - expected);
     }
     assert_eq!(shard.state.next_due_ms(shard.now_ms), None);
 }
@@ -70,17 +75,17 @@ fn each_tick_ends_a_part_and_the_next_one_is_due_at_once() {
 fn beside_nodes_of_the_release_before_one_tick_ends_all() {
     let mut shard = parked_fleet(false);
     shard.pass(60);
-    assert_eq!((left(&shard), shard.wills()), ([0, 0], 2500));
+    assert_eq!((left(&shard), shard.wills()), ([0, 0], 600));
 }
 
 #[test]
 fn a_client_that_returns_before_its_tick_has_lost_what_was_due() {
     let mut shard = parked_fleet(true);
     shard.now_ms += 30_000;
-    assert!(shard.open(named("van-2499")).present);
+    assert!(shard.open(named("van-0599")).present);
     assert_eq!(shard.wills(), 1);
     shard.now_ms += 30_000;
-    assert!(!shard.open(named("van-2498")).present);
+    assert!(!shard.open(named("van-0598")).present);
     assert_eq!(shard.wills(), 2);
 }
 
@@ -90,5 +95,16 @@ fn a_will_without_delay_does_not_wait_behind_the_fleet() {
     shard.now_ms += 60_000;
     let opened = shard.open(with_will(0, 0));
     shard.close(&opened, true, 0);
-    assert_eq!((shard.wills(), shard.state.session_count()), (1, 2500));
+    assert!(shard.state.leaving_wills().any(|it| it.client_id == "c"));
+    assert!(shard.state.session("c").is_none());
+}
+
+#[test]
+fn commands_end_more_timers_than_they_add() {
+    let mut shard = parked_fleet(true);
+    shard.now_ms += 60_000;
+    let opened = shard.open(with_will(60, 30));
+    shard.close(&opened, true, 60);
+    shard.apply(retain("new"));
+    assert_eq!(left(&shard), [598, 598]);
 }
