@@ -62,9 +62,10 @@ fn a_consumer_keeps_up_with_three_regions_whose_entries_are_all_full() {
     fleet.seen.lock().stored = 5;
     fleet.run(3 * SECOND);
     let before = received.load(Ordering::Relaxed);
-    let acknowledged = fleet.run(4 * SECOND).len();
+    // Positions arrive in steps of thousands, of which one must not decide.
+    let acknowledged = fleet.run(10 * SECOND).len();
     let read = received.load(Ordering::Relaxed) - before;
-    assert!(acknowledged < 4 * 6 * 1500, "no overload: {acknowledged}");
+    assert!(acknowledged < 10 * 6 * 1500, "no overload: {acknowledged}");
     assert!(10 * read > 9 * acknowledged, "{read} of {acknowledged}");
     fleet.environment.cluster.end();
 }
