@@ -141,12 +141,21 @@ impl MemberClient {
         link: &Arc<Link>,
         body: v1::group_request::Body,
     ) -> Result<PendingAnswer, RPCError<Types>> {
-        let request = v1::GroupRequest {
+        link.request(lane, self.addressed(body))
+            .map_err(|reason| self.unreachable(reason))
+    }
+
+    /// Sends a message that the member does not answer.
+    fn notify(&self, link: &Link, body: v1::group_request::Body) -> Result<(), RPCError<Types>> {
+        link.send_one_way(Lane::Raft, self.addressed(body))
+            .map_err(|_| self.unreachable("the connection was closed, or its queue is full"))
+    }
+
+    fn addressed(&self, body: v1::group_request::Body) -> v1::frame::Body {
+        v1::frame::Body::GroupRequest(v1::GroupRequest {
             group: self.group.to_string(),
             body: Some(body),
-        };
-        link.request(lane, v1::frame::Body::GroupRequest(request))
-            .map_err(|reason| self.unreachable(reason))
+        })
     }
 
     async fn answer(

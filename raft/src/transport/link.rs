@@ -26,6 +26,9 @@ pub(super) const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A ping or its answer counts as held up when it is so late.
 pub(super) const PING_MARGIN: Duration = Duration::from_millis(250);
 
+/// The id of a message whose sender reads no answer.
+pub(super) const ONE_WAY_ID: u64 = 0;
+
 /// Limits of each send queue. The Raft groups and the application have one each.
 const QUEUE_FRAMES_MAX: usize = 8192;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -215,7 +218,7 @@ impl Link {
         (link, carry)
     }
 
-    /// A connection of a simulation, for requests only.
+    /// A connection of a simulation.
     pub(crate) fn simulated(send: SendSimulated) -> Arc<Link> {
         Arc::new(Link {
             outgoing: SendHalf::new().0,
@@ -281,8 +284,12 @@ impl Link {
         lane: Lane,
         body: v1::frame::Body,
     ) -> Result<(), queue::Full> {
+        if let Some(send) = &self.simulated {
+            let (unread, _) = oneshot::channel();
+            return send(body, unread).then_some(()).ok_or(queue::Full);
+        }
         let frame = v1::Frame {
-            id: 0,
+            id: ONE_WAY_ID,
             body: Some(body),
         };
         if prost::Message::encoded_len(&frame) > FRAME_BYTES_MAX || !self.is_open() {

@@ -316,8 +316,9 @@ impl InboundConnection {
         let mut handled = group.handle(self.from, body);
         let answerer = answerer.clone();
         let send = move |response| {
-            let body = v1::frame::Body::GroupResponse(response);
-            answerer.send(Lane::Raft, id, body);
+            if id != link::ONE_WAY_ID {
+                answerer.send(Lane::Raft, id, v1::frame::Body::GroupResponse(response));
+            }
         };
         // The first poll hands the message over, so that the group gets the messages in order. A
         // later poll may come from another task: a future registers the waker of its latest poll.

@@ -1,4 +1,11 @@
 //! Sends log entries to a member, several messages before the first is answered.
+//!
+//! An append that follows entries and has none is a *commit notice*. It gets no answer, which would
+//! only repeat that for the entries. If it is lost, the next heartbeat has the same news.
+//!
+//! openraft takes the answer for the entries as one for their notices, too, and begins the leader's
+//! lease at the last notice. An answer that was long on its way could so renew the lease of a
+//! deposed leader. A late notice therefore gets its own answer, and only that one counts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,6 +21,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 
 use super::MemberClient;
 use crate::codec::{Id, Types};
+use crate::runtime::Instant;
 use crate::transport::{Link, PendingAnswer};
 
 /// Maximum of unanswered append messages to one follower of one group.
@@ -26,6 +34,9 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// An append gets a second more for so many bytes in it and before it. All groups share one queue,
 /// and an append that has timed out stays in it, so its repetition would wait even longer.
 const LINK_BYTES_PER_S_MIN: usize = 1 << 20;
+/// A commit notice is late if the append before it has been unanswered for so long. A lease can
+/// begin too late by this time, so it must be that much shorter than the promise of the followers.
+const NOTICE_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// An append without an answer so far.
 struct Inflight {
@@ -35,6 +46,9 @@ struct Inflight {
     last: Option<Id>,
     bytes: usize,
     timeout: Duration,
+    sent: Instant,
+    /// A late commit notice follows, so openraft must not learn of the success of this append.
+    is_superseded: bool,
 }
 
 impl Inflight {
@@ -62,6 +76,8 @@ pub(super) struct Appends<'s, S> {
     input: Option<S>,
     inflight: VecDeque<Inflight>,
     bytes: usize,
+    /// The last entry that this stream has sent.
+    last_sent: Option<Id>,
     /// The error of an append that could not be sent. The answers to the earlier ones come first,
     /// or the leader would send their entries again, into the same full queue.
     unsent: Option<RPCError<Types>>,
@@ -76,6 +92,7 @@ impl<'s, S> Appends<'s, S> {
             input: Some(input),
             inflight: VecDeque::new(),
             bytes: 0,
+            last_sent: None,
             unsent: None,
         }
     }
@@ -94,13 +111,19 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                     let answered = first.answered(self.member);
                     tokio::select! {
                         biased;
-                        answered = answered => return Some(self.settle(answered)),
+                        answered = answered => match self.settle(answered) {
+                            Some(result) => return Some(result),
+                            None => continue,
+                        },
                         request = input.next() => request,
                     }
                 }
                 (_, Some(first)) => {
                     let answered = first.answered(self.member).await;
-                    return Some(self.settle(answered));
+                    match self.settle(answered) {
+                        Some(result) => return Some(result),
+                        None => continue,
+                    }
                 }
                 (None, None) => return self.unsent.take().map(Err),
             };
@@ -123,6 +146,16 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
             }
         };
         let append = self.member.append_to_wire(request);
+        if let Some(last) = request.entries.last() {
+            self.last_sent = Some(last.log_id());
+        } else if self.last_sent.is_some() && self.last_sent == request.prev_log_id {
+            match self.inflight.back_mut() {
+                Some(before) if before.sent.elapsed() >= NOTICE_DELAY_MAX => {
+                    before.is_superseded = true
+                }
+                _ => return (self.member).notify(&link, v1::group_request::Body::Append(append)),
+            }
+        }
         let bytes = prost::Message::encoded_len(&append);
         let transfer_s = (link.queued_raft_bytes() + bytes) / LINK_BYTES_PER_S_MIN;
         let answer = self
@@ -140,15 +173,17 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                 .or(request.prev_log_id),
             bytes,
             timeout: APPEND_TIMEOUT + Duration::from_secs(transfer_s as u64),
+            sent: Instant::now(),
+            is_superseded: false,
         });
         Ok(())
     }
 
-    /// Handles the answer to the first append.
+    /// Handles the answer to the first append. Returns the result for openraft, if it gets one.
     fn settle(
         &mut self,
         answered: Result<AppendEntriesResponse<Types>, RPCError<Types>>,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
         let first = self.inflight.pop_front().expect("it was answered");
         self.bytes -= first.bytes;
         let member = self.member;
@@ -173,8 +208,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
         });
         if !matches!(result, Ok(Ok(_))) {
             self.end();
+        } else if first.is_superseded {
+            return None;
         }
-        result
+        Some(result)
     }
 
     fn end(&mut self) {
@@ -250,5 +287,81 @@ mod tests {
         assert!(matches!(appends.next().await, Some(Ok(Ok(_)))));
         assert!(matches!(appends.next().await, Some(Err(_))));
         assert!(appends.next().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn only_an_empty_append_that_follows_entries_needs_no_answer() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let member = absent_member(&folder);
+        let [before, last] = [4, 5].map(|index| {
+            crate::codec::id_from_disk(&v1::LogId {
+                index,
+                ..Default::default()
+            })
+        });
+        let after = |previous| AppendEntriesRequest {
+            prev_log_id: Some(previous),
+            ..empty_append()
+        };
+        let mut with_entry = after(before);
+        with_entry
+            .entries
+            .push(crate::codec::ConsensusEntry::new_blank(last));
+        let input = futures::stream::iter([after(before), with_entry, after(last)]);
+        let mut appends = Appends::new(&member, input, option());
+        let (sent, are_awaited) = std::sync::mpsc::channel();
+        appends.link = Some(Link::simulated(Box::new(move |_, answer| {
+            let body = Some(append_response_to_wire(&AppendEntriesResponse::Success));
+            let success = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
+            sent.send(answer.send(success).is_ok()).is_ok()
+        })));
+        for matched in [before, last] {
+            assert!(matches!(appends.next().await, Some(Ok(Ok(Some(id)))) if id == matched));
+        }
+        assert!(appends.next().await.is_none(), "a notice has no result");
+        assert_eq!(Vec::from_iter(are_awaited.try_iter()), [true, true, false]);
+    }
+
+    #[tokio::test]
+    async fn an_old_answer_does_not_confirm_the_leader_at_the_time_of_a_later_notice() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let member = absent_member(&folder);
+        let last = crate::codec::id_from_disk(&v1::LogId::default());
+        for still_follows in [false, true] {
+            let (input, requests) = futures::channel::mpsc::unbounded();
+            let mut appends = Appends::new(&member, requests, option());
+            let (sent, answers) = std::sync::mpsc::channel();
+            appends.link = Some(Link::simulated(Box::new(move |_, it| {
+                sent.send(it).is_ok()
+            })));
+            let answer = |response| {
+                let body = Some(append_response_to_wire(&response));
+                let body = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
+                answers
+                    .try_recv()
+                    .unwrap()
+                    .send(body)
+                    .expect("it is awaited");
+            };
+            let (mut with_entry, mut notice) = (empty_append(), empty_append());
+            with_entry.entries = vec![crate::codec::ConsensusEntry::new_blank(last)];
+            notice.prev_log_id = Some(last);
+            input.unbounded_send(with_entry).unwrap();
+            assert!(appends.next().now_or_never().is_none());
+            tokio::time::sleep(NOTICE_DELAY_MAX).await;
+            input.unbounded_send(notice).unwrap();
+            assert!(appends.next().now_or_never().is_none());
+            answer(AppendEntriesResponse::Success);
+            assert!(
+                appends.next().now_or_never().is_none(),
+                "the lease is renewed"
+            );
+            answer(match still_follows {
+                true => AppendEntriesResponse::Success,
+                false => AppendEntriesResponse::HigherVote(empty_append().vote),
+            });
+            let result = appends.next().await.unwrap().unwrap();
+            assert_eq!(result.ok(), still_follows.then_some(Some(last)));
+        }
     }
 }
