@@ -18,6 +18,7 @@ mod vacancies;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 pub use open::StorageOptions;
 pub use ownership::GroupInit;
@@ -27,6 +28,7 @@ pub use state::{StateReader, StateWrites};
 
 use crate::database::collected::StateWriter;
 use crate::database::flush_times::FlushTimes;
+use crate::database::flush_window::WindowClock;
 use crate::database::keys::{applied_key, prefix};
 use crate::database::reclaim::ReclaimGuard;
 use crate::database::space::{MeasuringThread, Space};
@@ -41,6 +43,7 @@ pub struct Storage {
     pub(crate) queue: WriteQueue,
     space: Space,
     flush_times: FlushTimes,
+    window_clock: WindowClock,
     pub(crate) fsync: bool,
     boot: u64,
     versions: Versions,
@@ -104,6 +107,19 @@ impl Storage {
     #[must_use]
     pub fn flush_times(&self) -> &FlushTimes {
         &self.flush_times
+    }
+
+    /// Names the short times in which the leaders of many groups propose. `window_end` returns the
+    /// end of the present one. Until then, a flush waits for the groups that usually write in it.
+    ///
+    /// # Panics
+    /// At the second call.
+    pub fn set_flush_windows(
+        &self,
+        window_end: impl Fn() -> Option<Instant> + Send + Sync + 'static,
+    ) {
+        let is_first = self.window_clock.set(Box::new(window_end)).is_ok();
+        assert!(is_first, "a store serves one node");
     }
 
     /// Ends all waits for disk space: a write that does not fit fails and is not acknowledged. Call

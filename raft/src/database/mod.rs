@@ -14,6 +14,7 @@ pub(crate) mod directory_lock;
 mod error;
 pub(crate) mod event_blocks;
 pub(crate) mod flush_times;
+pub(crate) mod flush_window;
 pub(crate) mod keys;
 pub(crate) mod log_move;
 pub(crate) mod log_tables;

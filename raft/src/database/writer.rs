@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::codec::Types;
 use crate::database::flush_times::FlushTimes;
+use crate::database::flush_window::{FlushWindow, WindowClock};
 use crate::database::space::Space;
 use crate::database::{Database, Family, log_tables};
 use crate::log_files::{CompactionPace, CompactionRoom, LogAppender};
@@ -72,6 +73,7 @@ pub(crate) struct Writer {
     pub(crate) flush_times: FlushTimes,
     pub(crate) fsync: bool,
     pub(crate) target: LogTarget,
+    pub(crate) window_clock: WindowClock,
 }
 
 impl Writer {
@@ -85,26 +87,15 @@ impl Writer {
     fn run(mut self, mut submissions: mpsc::Receiver<WriteSubmission>) {
         let flushes = metrics::counter!("meridian_raft_flushes_total");
         let flush_seconds = metrics::histogram!("meridian_raft_flush_seconds");
-        let (mut expected, mut pace) = (0, CompactionPace::default());
+        let (mut rounds, mut pace) = (FlushRounds::default(), CompactionPace::default());
         loop {
             let first = match self.compact_until_submission(&mut submissions, &mut pace) {
                 Ok(Some(first)) => first,
                 Ok(None) => return,
                 Err(error) => return self.report(&error),
             };
-            let mut bytes = size(&first);
-            let mut round = vec![first];
-            if round.len() + submissions.len() < expected {
-                std::thread::sleep(BATCH_DELAY);
-            }
-            while round.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
-                let Ok(next) = submissions.try_recv() else {
-                    break;
-                };
-                bytes += size(&next);
-                round.push(next);
-            }
-            expected = round.len();
+            let window_end = self.window_clock.get().and_then(|clock| clock());
+            let (round, bytes) = rounds.gather(first, &mut submissions, window_end);
             if let LogTarget::Files(appender) = &mut self.target
                 && round.iter().any(|submission| submission.changes.is_empty())
             {
@@ -201,6 +192,52 @@ impl Writer {
     }
 }
 
+/// Decides which submissions share a flush.
+#[derive(Default)]
+struct FlushRounds {
+    /// The number of submissions in the last flush.
+    expected: usize,
+    window: FlushWindow,
+}
+
+impl FlushRounds {
+    /// Returns the submissions of the next flush, and their size.
+    fn gather(
+        &mut self,
+        first: WriteSubmission,
+        submissions: &mut mpsc::Receiver<WriteSubmission>,
+        window_end: Option<Instant>,
+    ) -> (Vec<WriteSubmission>, usize) {
+        let (mut round, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+        let mut may_pause = true;
+        while let Some(submission) = next {
+            if let Some(end) = window_end
+                && let Some(ColumnChange::Log(group, _)) = submission.changes.first()
+            {
+                self.window.note(end, group);
+            }
+            bytes += size(&submission);
+            round.push(submission);
+            if round.len() == BATCH_MAX || bytes >= BATCH_BYTES_MAX {
+                break;
+            }
+            if let Some(end) = window_end.filter(|end| self.window.awaits_groups(*end)) {
+                let Poll::Ready(received) = receive_until(submissions, end) else {
+                    break;
+                };
+                next = received;
+                continue;
+            }
+            if std::mem::take(&mut may_pause) && round.len() + submissions.len() < self.expected {
+                std::thread::sleep(BATCH_DELAY);
+            }
+            next = submissions.try_recv().ok();
+        }
+        self.expected = round.len();
+        (round, bytes)
+    }
+}
+
 /// `blocking_recv` with a deadline, which tokio offers only inside a runtime.
 fn receive_until<T>(receiver: &mut mpsc::Receiver<T>, deadline: Instant) -> Poll<Option<T>> {
     struct Unpark(Thread);
@@ -261,4 +298,45 @@ fn size(submission: &WriteSubmission) -> usize {
         ColumnChange::Log(group, change) => group.len() + change.bytes(),
     };
     submission.changes.iter().map(change).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::database::flush_window::STREAK_MIN;
+
+    fn submission(group: &str) -> WriteSubmission {
+        WriteSubmission {
+            changes: vec![ColumnChange::Log(group.into(), LogUpdate::Delete)],
+            done: WriteCallback::Notify(oneshot::channel().0),
+        }
+    }
+
+    #[test]
+    fn a_flush_waits_for_a_late_group_but_only_within_a_window() {
+        let (queue, mut submissions) = mpsc::channel(9);
+        let mut rounds = FlushRounds::default();
+        let mut flushed = |end| {
+            rounds
+                .gather(submission("a"), &mut submissions, end)
+                .0
+                .len()
+        };
+        let after_s = |seconds| Some(Instant::now() + Duration::from_secs(seconds));
+        let submit = || assert!(queue.try_send(submission("b")).is_ok());
+        for window in 0..u64::from(STREAK_MIN) {
+            submit();
+            assert_eq!(flushed(after_s(window)), 2);
+        }
+        assert_eq!(flushed(None), 1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                // Later than a flush outside a window would wait.
+                std::thread::sleep(100 * BATCH_DELAY);
+                submit();
+            });
+            assert_eq!(flushed(after_s(60)), 2);
+        });
+        assert_eq!(flushed(after_s(0)), 1, "the window has ended");
+    }
 }

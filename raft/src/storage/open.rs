@@ -124,7 +124,9 @@ impl Storage {
             flush_times: flush_times.clone(),
             fsync: options.fsync,
             target,
+            window_clock: Arc::default(),
         };
+        let window_clock = Arc::clone(&writer.window_clock);
         let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
         let measuring = space.keep_measuring(&inner, compaction_trigger(&queue));
         let measuring = measuring.map_err(|error| engine(&error))?;
@@ -140,6 +142,7 @@ impl Storage {
             queue,
             space,
             flush_times,
+            window_clock,
             fsync: options.fsync,
             boot,
             _measuring: Arc::new(measuring),

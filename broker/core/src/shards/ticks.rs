@@ -17,8 +17,12 @@ use parking_lot::Mutex;
 
 /// Time between two ticks. A PUBACK waits for one tick and one commit, and should take below 50 ms.
 const TICK_INTERVAL: Duration = Duration::from_millis(24);
+/// The same on a lone node, whose commit waits for no network, no late batch and no other clock.
+const LONE_TICK_INTERVAL: Duration = Duration::from_millis(32);
 /// Time from a tick to the leaders' entries, in which the commands of other nodes arrive.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
+/// Longest time after the proposals for which a flush waits for the entries of other leaders.
+const FLUSH_DELAY_MAX: Duration = Duration::from_millis(3);
 /// Times before a tick at which the sockets of the devices are read. The first read has most of the
 /// work, so that the second one ends before the tick.
 const READ_MARGINS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
@@ -31,7 +35,7 @@ const PUBLISHES_MIN: u32 = 2;
 /// The score rises by one for each period with [`PUBLISHES_MIN`]. The node ticks from this score.
 const SCORE_MIN: u32 = 32;
 const SCORE_MAX: u32 = 2 * SCORE_MIN;
-/// Most sparse periods that the publishes before them make up for: two seconds.
+/// Most sparse periods that the publishes before them make up for: at least two seconds.
 const RESERVE_MAX: u32 = 84;
 
 /// The ticks of all shards of this node.
@@ -40,6 +44,7 @@ pub struct Ticks(Mutex<TickState>);
 
 #[derive(Debug)]
 struct TickState {
+    interval: Duration,
     /// The beginning of the present period.
     last: Instant,
     /// Publishes of clients that send seldom, since `last`.
@@ -64,9 +69,22 @@ pub(crate) enum TickPhase {
     Propose,
 }
 
-impl Default for Ticks {
-    fn default() -> Self {
+impl Ticks {
+    /// The ticks of a node in a cluster.
+    #[must_use]
+    pub fn of_cluster() -> Self {
+        Ticks::new(TICK_INTERVAL)
+    }
+
+    /// The ticks of a node without a cluster.
+    #[must_use]
+    pub fn of_lone_node() -> Self {
+        Ticks::new(LONE_TICK_INTERVAL)
+    }
+
+    fn new(interval: Duration) -> Self {
         Ticks(Mutex::new(TickState {
+            interval,
             last: runtime::now(),
             publishes: 0,
             score: 0,
@@ -74,9 +92,7 @@ impl Default for Ticks {
             reserve: 0,
         }))
     }
-}
 
-impl Ticks {
     /// Counts a publish of a client that sends seldom.
     pub fn count_publish(&self, now: Instant) {
         let mut state = self.0.lock();
@@ -115,8 +131,15 @@ impl Ticks {
         Some(if moment > now {
             moment
         } else {
-            moment + TICK_INTERVAL
+            moment + self.0.lock().interval
         })
+    }
+
+    /// While the entries of a tick reach this node: when the last one should be here.
+    pub fn flush_window_end(&self) -> Option<Instant> {
+        let (mut state, now) = (self.0.lock(), runtime::now());
+        state.advance(now, runtime::wall_ms);
+        state.flush_window_end(now)
     }
 
     /// When this node proposes a command that another node has sent at its tick. `None` if the
@@ -131,19 +154,19 @@ impl TickState {
     /// Ends the periods before `now`.
     fn advance(&mut self, now: Instant, wall_ms: impl FnOnce() -> i64) {
         let periods =
-            now.saturating_duration_since(self.last).as_nanos() / TICK_INTERVAL.as_nanos();
+            now.saturating_duration_since(self.last).as_nanos() / self.interval.as_nanos();
         if periods == 0 {
             return;
         }
         let periods = u32::try_from(periods).unwrap_or(u32::MAX);
         self.score_periods(periods);
-        let period_ms = i64::try_from(TICK_INTERVAL.as_millis()).unwrap_or(i64::MAX);
+        let period_ms = i64::try_from(self.interval.as_millis()).unwrap_or(i64::MAX);
         let passed = Duration::from_millis(wall_ms().rem_euclid(period_ms).unsigned_abs());
         let by_clock = now.checked_sub(passed).unwrap_or(now);
         // The wall clock is read in whole milliseconds. The ticks must not jump with each reading.
-        let steady = self.last + TICK_INTERVAL * periods;
+        let steady = self.last + self.interval * periods;
         let error = steady.max(by_clock) - steady.min(by_clock);
-        let is_right = error.min(TICK_INTERVAL.abs_diff(error)) <= Duration::from_millis(1);
+        let is_right = error.min(self.interval.abs_diff(error)) <= Duration::from_millis(1);
         self.last = if is_right { steady } else { by_clock };
     }
 
@@ -165,6 +188,11 @@ impl TickState {
         }
     }
 
+    fn flush_window_end(&self, now: Instant) -> Option<Instant> {
+        let proposed = self.due(TickPhase::Propose, now.checked_sub(FLUSH_DELAY_MAX)?)?;
+        (proposed <= now + CLOCK_MARGIN).then_some(proposed + FLUSH_DELAY_MAX)
+    }
+
     fn due(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
         if self.score < SCORE_MIN {
             return None;
@@ -176,7 +204,7 @@ impl TickState {
         Some(if since < present {
             present
         } else {
-            present + TICK_INTERVAL
+            present + self.interval
         })
     }
 }
@@ -189,7 +217,7 @@ mod tests {
 
     /// The state, and the moment at which the wall clock showed 0.
     fn idle() -> (TickState, Instant) {
-        let state = Ticks::default().0.into_inner();
+        let state = Ticks::of_cluster().0.into_inner();
         let epoch = state.last;
         (state, epoch)
     }
@@ -198,7 +226,7 @@ mod tests {
     fn publish((state, epoch): &mut (TickState, Instant), periods: u32, publishes: u32) {
         for _ in 0..periods {
             state.publishes += publishes;
-            let now = state.last + TICK_INTERVAL + MS;
+            let now = state.last + state.interval + MS;
             state.advance(now, || (now - *epoch).as_millis() as i64);
         }
     }
@@ -275,5 +303,32 @@ mod tests {
         node.1 -= 6 * MS;
         publish(&mut node, 1, 0);
         assert_eq!(node.0.last, first + 11 * TICK_INTERVAL - 7 * MS);
+    }
+
+    #[test]
+    fn a_flush_may_wait_only_around_the_proposals_of_a_node_that_ticks() {
+        let windows = |state: &TickState| {
+            let end = |ms: u32| {
+                Some((
+                    ms,
+                    state.flush_window_end(state.last + ms * MS)? - state.last,
+                ))
+            };
+            Vec::from_iter((0..TICK_INTERVAL.as_millis() as u32).filter_map(end))
+        };
+        let mut node = idle();
+        assert_eq!(windows(&node.0), []);
+        publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
+        assert_eq!(windows(&node.0), [2, 3, 4, 5, 6].map(|ms| (ms, 7 * MS)));
+    }
+
+    #[test]
+    fn a_lone_node_has_longer_periods() {
+        let state = Ticks::of_lone_node().0.into_inner();
+        let epoch = state.last;
+        let mut node = (state, epoch);
+        publish(&mut node, 99, PUBLISHES_MIN);
+        let due = node.0.due(TickPhase::Send, node.0.last);
+        assert_eq!(due, Some(epoch + 3200 * MS));
     }
 }

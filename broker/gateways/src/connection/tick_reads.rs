@@ -72,7 +72,7 @@ mod tests {
     /// The ticks of a node whose devices have sent for two seconds. These lie in the future, so
     /// that the ticks do not end on a slow machine.
     fn busy_ticks() -> Arc<Ticks> {
-        let (ticks, begun) = (Arc::<Ticks>::default(), Instant::now());
+        let (ticks, begun) = (Arc::new(Ticks::of_cluster()), Instant::now());
         (0..2000).for_each(|ms| ticks.count_publish(begun + Duration::from_millis(ms)));
         ticks
     }
@@ -107,7 +107,7 @@ mod tests {
     async fn a_device_waits_only_while_it_sends_seldom_and_the_node_ticks() {
         let (_device, mut socket) = sockets().await;
         let (poller, mut reads) = (TickPoller::default(), TickReads::default());
-        let (busy, idle, now) = (busy_ticks(), Arc::default(), Instant::now());
+        let (busy, idle, now) = (busy_ticks(), Arc::new(Ticks::of_cluster()), Instant::now());
         let mut waits = |ticks: &Arc<Ticks>, after_s| {
             reads.read(
                 &mut socket,

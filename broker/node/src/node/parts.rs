@@ -27,7 +27,7 @@ use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
 use meridian_core::shards::{
     GroupBackend, MetaMachine, RedirectQueue, Redirects, RetainedQuota, RetainedShares,
-    ShardContext, Shards,
+    ShardContext, Shards, Ticks,
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tenants::TenantTopicsByUser;
@@ -84,7 +84,7 @@ pub(super) struct Inboxes {
 /// number of this run of the node.
 pub(super) fn base(
     options: &NodeOptions,
-    boot: u64,
+    (backend, boot): (&GroupBackend, u64),
     transport: Transport,
     stopped: watch::Receiver<bool>,
 ) -> (Base, Inboxes) {
@@ -113,7 +113,7 @@ pub(super) fn base(
         transport,
         lease: Arc::default(),
         rounds: Arc::default(),
-        ticks: Arc::default(),
+        ticks: ticks(options, backend),
         tail_memory: Arc::default(),
         catalog: FenceCatalog::default(),
         redirects,
@@ -163,6 +163,19 @@ impl MetaGroup {
             accounts,
         })
     }
+}
+
+/// Creates the batch ticks. In a cluster, the store learns when their entries arrive.
+fn ticks(options: &NodeOptions, backend: &GroupBackend) -> Arc<Ticks> {
+    if options.cluster.is_none() {
+        return Arc::new(Ticks::of_lone_node());
+    }
+    let ticks = Arc::new(Ticks::of_cluster());
+    if let Some(storage) = backend.storage() {
+        let ticks = Arc::clone(&ticks);
+        storage.set_flush_windows(move || ticks.flush_window_end());
+    }
+    ticks
 }
 
 /// Connects the parts that accept fixes.

@@ -151,7 +151,12 @@ impl Node {
         let verify_every = (options.cluster.as_ref()).and_then(|cluster| cluster.verify_every);
         let identity_file = options.identity_file.take();
         let (stop, stopped) = watch::channel(false);
-        let (base, inboxes) = base(&options, identity.boot, transport, stopped.clone());
+        let (base, inboxes) = base(
+            &options,
+            (&backend, identity.boot),
+            transport,
+            stopped.clone(),
+        );
         let accounts = CurrentAccounts::of(&options.auth, &options.access);
         let meta = MetaGroup::open(&backend, &base, accounts.clone()).await?;
         let parts = Parts { base, meta, stop };
