@@ -26,6 +26,8 @@ const BYTES_MAX: usize = 16 << 20;
 /// While the tails of all shards have more bytes than this, each one keeps only an equal share of
 /// it. A tail shrinks when it gets an event, so together they stay below twice this size.
 const ALL_BYTES_MAX: usize = 128 << 20;
+/// The last added events also stay decoded if their records have at most so many bytes.
+const NEWEST_BYTES_MAX: usize = 64 << 10;
 
 /// The memory of the tails of all shards.
 #[derive(Debug, Default)]
@@ -61,6 +63,10 @@ pub struct EventTail {
 #[derive(Debug, Default)]
 struct TailEvents {
     kept: KeptEvents,
+    /// The last added events, until a reader takes them. That reader need not decode them.
+    newest: Vec<(Offset, Arc<log::Event>)>,
+    /// Whether a reader has asked for all events of a range since the last ones were added.
+    has_reader: bool,
     /// The waits of other nodes. Each ends when its sender is dropped.
     waits: BTreeMap<NodeId, (EventSelection, Offset, oneshot::Sender<()>)>,
 }
@@ -91,6 +97,7 @@ impl EventTail {
         {
             let mut tail = self.events.lock();
             tail.waits.clear();
+            tail.newest.clear();
             self.memory
                 .change(std::mem::take(&mut tail.kept).bytes(), 0);
         }
@@ -123,6 +130,14 @@ impl EventTail {
         if !tail.waits.is_empty() {
             let new = EventSelection::of_events(new.clone().map(|(_, event, _)| &**event));
             (tail.waits).retain(|_, (wanted, goal, _)| head < *goal && !wanted.overlaps(new));
+        }
+        tail.newest.clear();
+        let sizes = new.clone().map(|(.., record)| record.map(<[u8]>::len));
+        if std::mem::take(&mut tail.has_reader)
+            && (sizes.sum::<Option<usize>>()).is_some_and(|bytes| bytes <= NEWEST_BYTES_MAX)
+        {
+            let shared = new.clone().map(|(at, event, _)| (at, Arc::clone(event)));
+            tail.newest.extend(shared);
         }
         let before = tail.kept.bytes();
         let bytes_max = self.memory.bytes_max(before);
@@ -160,7 +175,8 @@ impl EventTail {
     }
 
     fn change(&self, change: impl FnOnce(&mut KeptEvents)) {
-        let kept = &mut self.events.lock().kept;
+        let TailEvents { kept, newest, .. } = &mut *self.events.lock();
+        newest.clear();
         let before = kept.bytes();
         change(kept);
         self.memory.change(before, kept.bytes());
@@ -170,6 +186,13 @@ impl EventTail {
     /// them.
     #[must_use]
     pub fn read(&self, from: Offset, max: usize) -> Option<Vec<(Offset, Arc<log::Event>)>> {
+        {
+            let mut tail = self.events.lock();
+            tail.has_reader = true;
+            if tail.newest.len() <= max && tail.newest.first().is_some_and(|it| it.0 == from) {
+                return Some(std::mem::take(&mut tail.newest));
+            }
+        }
         self.read_with(from, |kept, skip| kept.copy(skip, max))
     }
 
@@ -196,7 +219,9 @@ impl EventTail {
 
     /// The event at `offset`, if the tail has it.
     pub(super) fn get(&self, offset: Offset) -> Option<Arc<log::Event>> {
-        let (found, event) = self.read(offset, 1)?.pop()?;
+        let (found, event) = self
+            .read_with(offset, |kept, skip| kept.copy(skip, 1))?
+            .pop()?;
         (found == offset).then_some(event)
     }
 
@@ -283,5 +308,42 @@ mod tests {
             .sum();
         assert_eq!(memory.bytes.load(Ordering::Relaxed), bytes);
         assert!(bytes <= 2 * ALL_BYTES_MAX, "{bytes}");
+    }
+
+    /// A tail with a waiting reader, to which `apply` has added one position twice.
+    fn tail_with_new_events() -> (EventTail, Arc<log::Event>) {
+        let tail = EventTail::new(Arc::default());
+        assert_eq!(tail.read(Offset(0), 9), Some(Vec::new()));
+        let body = Some(log::event::Body::Position(Default::default()));
+        let event = Arc::new(log::Event { at_ms: 1, body });
+        tail.push_applied(&[0, 1].map(|offset| Effect::Event {
+            offset: Offset(offset),
+            event: Arc::clone(&event),
+            record: prost::Message::encode_to_vec(&*event),
+        }));
+        (tail, event)
+    }
+
+    #[test]
+    fn the_first_reader_of_all_new_events_need_not_decode_them() {
+        let (tail, event) = tail_with_new_events();
+        assert_eq!(tail.read(Offset(0), 1).unwrap().len(), 1);
+        assert_eq!(tail.read(Offset(1), 9).unwrap().len(), 1);
+        let first = tail.read(Offset(0), 9).unwrap();
+        assert!(Arc::ptr_eq(&first[1].1, &event));
+        assert_eq!(tail.read(Offset(0), 9), Some(first));
+        assert_eq!(Arc::strong_count(&event), 1);
+    }
+
+    #[test]
+    fn no_reader_gets_a_new_event_that_was_erased_or_dropped() {
+        let (tail, _) = tail_with_new_events();
+        tail.erase(Offset(1));
+        assert_eq!(tail.read(Offset(0), 9).unwrap()[1].1.body, None);
+        for change in [EventTail::drop_below, EventTail::restart_at] {
+            let (tail, _) = tail_with_new_events();
+            change(&tail, Offset(2));
+            assert_eq!(tail.read(Offset(0), 9), None);
+        }
     }
 }
