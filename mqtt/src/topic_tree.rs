@@ -210,7 +210,9 @@ impl<K: Ord, V> TopicTree<K, V> {
             return ControlFlow::Continue(());
         }
         let (level, rest) = split(rest);
-        if let Some(child) = self.child(node, level) {
+        // With the filters of a fleet, a search for an absent child misses the processor's cache.
+        let has_literals = at.children > u32::from(at.plus != NONE);
+        if has_literals && let Some(child) = self.child(node, level) {
             self.visit(child, rest, visit)?;
         }
         if at.plus != NONE {

@@ -26,9 +26,8 @@ struct Named<'a> {
     object: &'a Map<String, Value>,
     /// Most devices write lower case only, and need no search.
     has_capitals: bool,
-    /// One bit for each first letter of a name, in any case: most fields that are looked for are
-    /// not there.
-    initials: u32,
+    /// The [`name_bit`] of each name: most fields that are looked for are not there.
+    name_bits: u64,
 }
 
 impl<'a> Fields<'a> {
@@ -100,11 +99,11 @@ impl<'a> Fields<'a> {
 impl<'a> Named<'a> {
     fn new(object: &'a Map<String, Value>) -> Self {
         let mut names = object.keys().flat_map(|name| name.bytes());
-        let initials = object.keys().map(|name| initial(name));
+        let bits = object.keys().map(|name| name_bit(name));
         Named {
             object,
             has_capitals: names.any(|byte| byte.is_ascii_uppercase()),
-            initials: initials.fold(0, |all, one| all | one),
+            name_bits: bits.fold(0, |all, one| all | one),
         }
     }
 
@@ -114,7 +113,7 @@ impl<'a> Named<'a> {
     }
 
     fn find(&self, name: &str) -> Option<&'a Value> {
-        if self.initials & initial(name) == 0 {
+        if self.name_bits & name_bit(name) == 0 {
             return None;
         }
         let exact = self.object.get(name);
@@ -129,10 +128,10 @@ impl<'a> Named<'a> {
     }
 }
 
-/// The bit of a name's first letter, which is the same for a capital.
-fn initial(name: &str) -> u32 {
-    let first = name.bytes().next();
-    first.map_or(0, |letter| 1_u32 << (letter & 0x1F))
+/// A bit for the length and the first letter of a name, which is the same for a capital.
+fn name_bit(name: &str) -> u64 {
+    let letter = name.bytes().next().map_or(0, |letter| letter & 0x1F);
+    1 << ((usize::from(letter) + 11 * name.len()) % 64)
 }
 
 /// Many devices write numbers as texts. `NaN` and infinity are no numbers.
