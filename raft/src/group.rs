@@ -445,6 +445,20 @@ impl AnyGroup {
         runtime::timeout(timeout, applied).await.is_ok()
     }
 
+    /// Equals [`GroupStatus::applied_index`], but is cheap enough for frequent calls.
+    #[must_use]
+    pub fn applied_index(&self) -> u64 {
+        let applied = self.read(|shared| shared.raft.metrics().borrow_watched().last_applied);
+        (applied.flatten()).map_or_else(|| self.status().applied_index, |id| id.index())
+    }
+
+    /// The same for [`GroupStatus::committed_index`].
+    #[must_use]
+    pub fn committed_index(&self) -> u64 {
+        let committed = self.read(|shared| shared.raft.metrics().borrow_watched().local_committed);
+        (committed.flatten()).map_or_else(|| self.status().committed_index, |id| id.index())
+    }
+
     /// On the leader: time since a majority last answered. Equals [`GroupStatus::quorum_acked`],
     /// but is cheap enough for frequent calls.
     #[must_use]

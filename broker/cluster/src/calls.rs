@@ -272,7 +272,7 @@ async fn judge_fixes(tracking: &Tracking, from: NodeId, fixes: v1::Fixes) -> rep
     }
     // The node that asks may have written earlier fixes to the log itself, when it led. The new
     // fixes are judged by the state that those have produced.
-    let committed = shard.group.status().committed_index;
+    let committed = shard.group.committed_index();
     if !shard.has_applied(committed, APPLY_TIMEOUT).await {
         return refuse("the leader has not applied its log yet", None);
     }
@@ -305,7 +305,7 @@ async fn judge_fixes(tracking: &Tracking, from: NodeId, fixes: v1::Fixes) -> rep
         accepted: results.iter().map(Result::is_ok).collect(),
         refused: results.iter().map(is_refused).collect(),
         moved: results.iter().map(is_moved).collect(),
-        applied_index: shard.group.status().applied_index,
+        applied_index: shard.group.applied_index(),
         // The status may not show the entry yet whose replies have just come.
         acknowledged_index: shard.acknowledged_index(),
     })

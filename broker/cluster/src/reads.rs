@@ -65,7 +65,7 @@ async fn read_position_here(shard: &Shard, device: &str) -> Result<ReplicaPositi
     }
     let linearized = shard.group.linearize(ATTEMPT_TIMEOUT).await;
     linearized.map_err(|error| error.to_string())?;
-    let applied_index = shard.group.status().applied_index;
+    let applied_index = shard.group.applied_index();
     let state = shard.answering_replica()?;
     let residence = state.residence(device);
     Ok(ReplicaPosition {

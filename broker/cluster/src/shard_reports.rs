@@ -57,7 +57,7 @@ impl Question for ReportQuestion {
 
 /// Whether `node` uses its replica of `shard`, and has applied as much as this node.
 pub(super) async fn is_current_on(shard: &Shard, node: NodeId) -> bool {
-    let demands = (Respondent::Replica, shard.group.status().applied_index);
+    let demands = (Respondent::Replica, shard.group.applied_index());
     let asked = shard.ask_within::<ReportQuestion>(
         node,
         &v1::Status {},

@@ -272,7 +272,7 @@ impl ShardQuery for v1::DevicesByKeyQuery {
         let mut answer = v1::DevicesByKey::default();
         if self.with_progress {
             // Read first, so that the devices are at least as new.
-            answer.applied_index = shard.group.status().applied_index;
+            answer.applied_index = shard.group.applied_index();
         }
         answer.devices = entries_in(&*shard.replica().ok_or(AnswerError::NoReplica)?, &self.keys);
         if self.with_progress && !answer.devices.is_empty() {

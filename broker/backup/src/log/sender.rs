@@ -233,7 +233,7 @@ impl LogSender {
             // with entries of this former leader that were never committed.
             let shard = self.node.shards.named(name);
             let unused = shard.filter(|shard| !shard.has_replica());
-            let last = unused.map_or(last, |shard| last.min(shard.group.status().applied_index));
+            let last = unused.map_or(last, |shard| last.min(shard.group.applied_index()));
             (first <= last).then(|| (name.clone(), first, last))
         });
         wanted.collect()

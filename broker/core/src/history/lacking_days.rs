@@ -73,7 +73,7 @@ async fn lacking_on(shard: &Shard, node: NodeId) -> Result<(NodeId, Vec<i64>), S
         return Ok((node, shard.lacking_days()));
     }
     let query = v1::LackingDaysQuery {
-        at_least: shard.group.status().applied_index,
+        at_least: shard.group.applied_index(),
     };
     let asked = shard.ask_node::<AskLackingDays>(node, &query, Respondent::Replica);
     Ok((node, asked.await?.days))

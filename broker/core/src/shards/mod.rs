@@ -234,7 +234,7 @@ impl Shard {
     /// Waits until the entry `index` is applied here, for at most `timeout`. Returns whether it
     /// is; false at once if this node uses no replica.
     pub async fn has_applied(&self, index: u64, timeout: Duration) -> bool {
-        if self.group.status().applied_index >= index {
+        if self.group.applied_index() >= index {
             return self.has_replica();
         }
         let mut usage = self.watch_replica();

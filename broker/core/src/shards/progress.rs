@@ -40,7 +40,7 @@ impl Shard {
     /// The replica has shown no later entry than this one until now.
     #[must_use]
     pub fn newest_shown_index(&self) -> u64 {
-        let applied = self.group.status().applied_index;
+        let applied = self.group.applied_index();
         applied.max(self.machine.applying_index())
     }
 

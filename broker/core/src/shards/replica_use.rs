@@ -153,7 +153,7 @@ impl Shard {
             return false;
         };
         if aside.is_none() {
-            let index = self.group.status().applied_index;
+            let index = self.group.applied_index();
             let mut state = self.state.lock();
             let outline = state.to_outline();
             *aside = Some(AsideReplica::of(std::mem::replace(&mut *state, outline)));

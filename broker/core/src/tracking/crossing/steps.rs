@@ -165,7 +165,7 @@ impl Tracking {
         };
         self.submit_admitted(shard.index, Box::new(proposal)).await;
         match runtime::timeout(SLOW_COMMAND_TIMEOUT, answer).await {
-            Ok(Ok(reply)) => reply.map(|_| shard.group.status().applied_index),
+            Ok(Ok(reply)) => reply.map(|_| shard.group.applied_index()),
             Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
         }
     }
