@@ -29,12 +29,12 @@ use std::sync::Arc;
 pub use absence::Absence;
 use absence::{Noted, Runs, Silences};
 pub use admit::Verdict;
-use ahash::HashMap;
 use compact_str::CompactString;
 use handover::Released;
 pub use handover::{HandoverTarget, Residence};
 pub use hold::{HOLD_GRACE_MS, HOLD_S_MAX};
 use horizon::Horizon;
+use meridian_prefetch::PrefetchMap;
 pub use observe::Observation;
 pub use past::DeviceRecord;
 use proximity::Proximity;
@@ -104,7 +104,7 @@ pub struct GeoEngine {
     generation: u64,
     /// The boxes keep the table small, because the shard waits while it grows. Short keys lie in
     /// the table itself, which saves each fix a wait for memory.
-    devices: HashMap<CompactString, Box<Tracked>>,
+    devices: PrefetchMap<CompactString, Box<Tracked>>,
     positions: PositionCache,
     presence_rules: PresenceRules,
     driving_rules: DrivingRules,
@@ -144,7 +144,7 @@ impl GeoEngine {
             settings,
             fences: Arc::default(),
             generation: 0,
-            devices: HashMap::default(),
+            devices: PrefetchMap::default(),
             positions: PositionCache::default(),
             presence_rules: PresenceRules::default(),
             driving_rules: DrivingRules::default(),

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::f64::consts::PI;
 use std::sync::Arc;
 
-use ahash::HashMap;
+use meridian_prefetch::{PrefetchMap, likely_entries, prefetch};
 use rstar::{AABB, Envelope, RTree};
 
 use crate::coordinate::Coordinate;
@@ -40,7 +40,7 @@ pub(crate) struct Places {
     cells: RTree<Cell>,
     /// The devices of each cell, with their places. The order differs between replicas, so no
     /// result may depend on it.
-    devices: HashMap<Cell, Vec<(Coordinate, Arc<str>)>>,
+    devices: PrefetchMap<Cell, Vec<(Coordinate, Arc<str>)>>,
 }
 
 impl Places {
@@ -50,7 +50,7 @@ impl Places {
         Places {
             scale: EARTH_RADIUS_M / cell_m,
             cells: RTree::new(),
-            devices: HashMap::default(),
+            devices: PrefetchMap::default(),
         }
     }
 
@@ -90,10 +90,10 @@ impl Places {
     }
 
     /// See [`crate::GeoEngine::prefetch`].
-    pub(crate) fn prefetch(&self, slots: impl Iterator<Item = CellSlot>) {
-        let found = slots.filter_map(|slot| self.devices.get(&slot.cell)?.get(slot.index));
-        for (at, _) in Vec::from_iter(found) {
-            std::hint::black_box(*at);
+    pub(crate) fn prefetch(&self, slots: impl Iterator<Item = CellSlot> + Clone) {
+        let cells = likely_entries(&self.devices, slots.clone().map(|slot| slot.cell));
+        for ((_, devices), slot) in cells.into_iter().zip(slots) {
+            devices.get(slot.index).into_iter().for_each(prefetch);
         }
     }
 
@@ -243,7 +243,7 @@ mod tests {
         ) {
             let mut places = Places::new(cell_m);
             let mut known: Vec<Option<(Coordinate, Arc<str>)>> = vec![None; 40];
-            let mut slots: HashMap<Arc<str>, CellSlot> = HashMap::default();
+            let mut slots: PrefetchMap<Arc<str>, CellSlot> = PrefetchMap::default();
             for (number, to) in moves {
                 let name: Arc<str> = format!("d{number:02}").into();
                 // Every third device stays at one depot.

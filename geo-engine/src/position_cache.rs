@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ahash::HashMap;
 use compact_str::CompactString;
+use meridian_prefetch::{PrefetchMap, likely_entries, prefetch};
 use rstar::AABB;
 
 use crate::bounds;
@@ -155,7 +155,7 @@ struct CachedPosition {
 #[derive(Debug)]
 pub struct PositionCache {
     /// The boxes keep the table small. All replicas copy it at the same time when it grows.
-    entries: HashMap<CompactString, Box<CachedPosition>>,
+    entries: PrefetchMap<CompactString, Box<CachedPosition>>,
     names: BTreeSet<Arc<str>>,
     places: Places,
 }
@@ -170,7 +170,7 @@ impl PositionCache {
     /// `cell_m` is the edge of the cells of [`Places`].
     pub(crate) fn with_cells(cell_m: f64) -> Self {
         PositionCache {
-            entries: HashMap::default(),
+            entries: PrefetchMap::default(),
             names: BTreeSet::new(),
             places: Places::new(cell_m),
         }
@@ -228,11 +228,10 @@ impl PositionCache {
 
     /// See [`crate::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, devices: &[&str]) {
-        let known = Vec::from_iter(devices.iter().filter_map(|key| self.entries.get(*key)));
-        for entry in &known {
-            std::hint::black_box((entry.fix.ts_ms, entry.fix.speed_mps, entry.region.len()));
-        }
-        self.places.prefetch(known.iter().map(|entry| entry.slot));
+        let known = likely_entries(&self.entries, devices.iter());
+        known.iter().for_each(|(_, entry)| prefetch(entry.as_ref()));
+        self.places
+            .prefetch(known.iter().map(|(_, entry)| entry.slot));
     }
 
     /// Deletes a device.

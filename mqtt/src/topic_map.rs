@@ -8,11 +8,10 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::collections::hash_map::Entry;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 
-use ahash::HashMap;
+use meridian_prefetch::{Entry, PrefetchMap, likely_entries, prefetch};
 
 use crate::topic::{TopicFilter, TopicName};
 
@@ -21,7 +20,7 @@ use crate::topic::{TopicFilter, TopicName};
 pub struct TopicMap<V> {
     /// Most writes replace the value of a known topic, which then needs no search in the tree.
     /// The boxes keep the table small, because it is copied when it grows.
-    values: HashMap<TopicName, Box<V>>,
+    values: PrefetchMap<TopicName, Box<V>>,
     names: BTreeSet<TopicKey>,
 }
 
@@ -124,7 +123,7 @@ const AFTER: char = '\u{1}';
 impl<V> Default for TopicMap<V> {
     fn default() -> Self {
         Self {
-            values: HashMap::default(),
+            values: PrefetchMap::default(),
             names: BTreeSet::new(),
         }
     }
@@ -174,6 +173,16 @@ impl<V> TopicMap<V> {
     /// Mutable value of `topic`.
     pub fn get_mut(&mut self, topic: &(impl Borrow<str> + ?Sized)) -> Option<&mut V> {
         self.values.get_mut::<str>(topic.borrow()).map(Box::as_mut)
+    }
+
+    /// Prefetches the values of `topics`, and returns them: see [`likely_entries`].
+    pub fn prefetch(&self, topics: impl Iterator<Item = String>) -> impl Iterator<Item = &V> {
+        let known = likely_entries(&self.values, topics);
+        for (topic, value) in &known {
+            prefetch(topic.as_str());
+            prefetch::<V>(value);
+        }
+        known.into_iter().map(|(_, value)| &**value)
     }
 
     /// All topics and values, in the order of levels.

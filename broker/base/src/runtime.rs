@@ -179,6 +179,13 @@ impl Timer {
         }
     }
 
+    /// Brings the timer into the processor's cache.
+    pub fn prefetch(&self) {
+        if let Sleep::Tokio(sleep) = &self.0 {
+            meridian_prefetch::prefetch(&**sleep);
+        }
+    }
+
     /// Whether the timer has expired.
     #[must_use]
     pub fn is_elapsed(&self) -> bool {

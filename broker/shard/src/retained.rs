@@ -7,10 +7,12 @@ use bytes::Bytes;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_mqtt::topic_map::{ScanCursor, TopicMap};
+use meridian_prefetch::prefetch;
 use meridian_proto::v1::EnrichedPosition;
 use prost::Message as _;
 
 use crate::device_topics::DeviceTopics;
+use crate::encoded_position::EncodedPosition;
 use crate::message::{MessageTotals, expires_ms, message_bytes};
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
@@ -70,10 +72,10 @@ impl RetainedMessages {
     pub(crate) fn put_position(
         &mut self,
         topic: &str,
-        position: &EnrichedPosition,
+        encoded: &EncodedPosition,
         writes: &mut dyn Writes,
     ) {
-        let key = keys::named(keys::RETAINED, topic);
+        let (key, position) = (keys::named(keys::RETAINED, topic), encoded.position());
         let next_offset = position.offset + 1;
         if let Some(known) = self.by_topic.get_mut(topic)
             && let before = kept(known)
@@ -82,14 +84,15 @@ impl RetainedMessages {
             // A position has no user and no expiry, so only the bytes change.
             overwrite(old, position);
             known.next_offset = next_offset;
-            self.kept.change(before, kept(known));
-            writes.put(&key, &known.encode_to_vec());
+            let bytes = encoded.encoded_len() as u64;
+            self.kept.change(before, MessageTotals { bytes, ..before });
         } else if let Some(name) = topic_name(topic) {
             let body = Some(log::retained::Body::Position(position.clone()));
-            let retained = log::Retained { body, next_offset };
-            writes.put(&key, &retained.encode_to_vec());
-            self.insert(name, retained);
+            self.insert(name, log::Retained { body, next_offset });
+        } else {
+            return;
         }
+        writes.put(&key, &encoded.retained_row(next_offset));
     }
 
     fn insert(&mut self, topic: TopicName, retained: log::Retained) {
@@ -214,13 +217,12 @@ impl RetainedMessages {
         found
     }
 
-    /// Reads the positions of these topics: see [`meridian_geo_engine::GeoEngine::prefetch`].
+    /// Prefetches the positions of these topics: see [`meridian_geo_engine::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, topics: impl Iterator<Item = String>) {
-        let topics = Vec::from_iter(topics);
-        for retained in Vec::from_iter(topics.iter().filter_map(|it| self.by_topic.get(it))) {
+        for retained in self.by_topic.prefetch(topics) {
             if let Some(log::retained::Body::Position(old)) = &retained.body {
                 let texts = [&old.event_id, &old.device, &old.region, &old.shard];
-                std::hint::black_box(texts.map(|text| text.bytes().next()));
+                texts.iter().for_each(|text| prefetch(text.as_str()));
             }
         }
     }

@@ -1,51 +1,35 @@
 //! Brings the states of many devices into the processor's cache, before their fixes are applied.
-//!
-//! A device sends seldom, so each part of its state has left the cache, and a fix would wait for
-//! one part after the other. In a short loop over many devices, these waits overlap.
 
-use std::hint::black_box;
+use meridian_prefetch::{likely_entries, prefetch};
 
 use super::GeoEngine;
 use crate::device::TrackedDevice;
 
-const CACHE_LINE_BYTES: usize = 64;
-
 impl GeoEngine {
-    /// Reads what applying the next fixes of `devices` needs. Changes nothing.
+    /// Prefetches what applying the next fixes of `devices` needs.
     pub fn prefetch(&self, devices: &[&str]) {
-        for state in self.prefetch_states(devices) {
-            read_lines(&state.notes);
-        }
+        let states = self.prefetch_states(devices);
         self.positions.prefetch(devices);
+        for state in states {
+            prefetch_lists(state);
+            prefetch(&*state.notes);
+        }
     }
 
-    /// Reads what [`GeoEngine::admit`] needs for the next fixes of `devices`. Changes nothing.
+    /// Prefetches what [`GeoEngine::admit`] needs for the next fixes of `devices`.
     pub fn prefetch_for_admission(&self, devices: &[&str]) {
-        self.prefetch_states(devices);
+        self.prefetch_states(devices).for_each(prefetch_lists);
     }
 
-    fn prefetch_states(&self, devices: &[&str]) -> Vec<&TrackedDevice> {
-        let known = Vec::from_iter(devices.iter().filter_map(|key| self.devices.get(*key)));
-        // A state covers a dozen cache lines, and these fields are spread over them.
-        for tracked in &known {
-            let state = &tracked.device;
-            black_box((tracked.is_aside, tracked.horizon.is_some(), tracked.noted));
-            black_box((state.moves, state.last.ts_ms, state.last.speed_mps));
-            black_box((state.notes.len(), state.recent.pages, state.visits.len()));
-            black_box((state.region.len(), state.halt.is_some(), state.pace));
-            black_box((state.odometer_m, state.stop.stopped, state.driving));
-        }
-        let states = Vec::from_iter(known.into_iter().map(|tracked| &tracked.device));
-        for state in &states {
-            black_box(state.presence.carriers().first().copied());
-            read_lines(&state.recent.ids);
-        }
-        states
+    fn prefetch_states(&self, devices: &[&str]) -> impl Iterator<Item = &TrackedDevice> {
+        let known = likely_entries(&self.devices, devices.iter());
+        (known.iter()).for_each(|(_, tracked)| prefetch(tracked.as_ref()));
+        known.into_iter().map(|(_, tracked)| &tracked.device)
     }
 }
 
-fn read_lines<T: Copy>(values: &[T]) {
-    for value in values.iter().step_by(CACHE_LINE_BYTES / size_of::<T>()) {
-        black_box(*value);
-    }
+fn prefetch_lists(state: &TrackedDevice) {
+    prefetch(state.presence.carriers());
+    prefetch(&*state.recent.ids);
+    prefetch(&*state.visits);
 }

@@ -7,12 +7,16 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
+use meridian_prefetch::prefetch;
+
 use crate::attachment::Attachment;
 
 /// The changes of a fix have about this size on average.
 const STEP_BYTES: usize = 384;
 /// A longer batch may be a single large value.
 const STEPS_RESERVED_MAX: usize = 1024;
+/// A new buffer is not in the processor's cache. So much of it is prefetched ahead of the changes.
+const PREFETCHED_BYTES: usize = 2048;
 
 /// One change. The ranges are places in [`BatchChanges::bytes`].
 enum Step {
@@ -129,6 +133,11 @@ impl BatchChanges {
 
     fn copy(&mut self, bytes: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
+        let room = self.bytes.spare_capacity_mut();
+        (room
+            .get(PREFETCHED_BYTES..PREFETCHED_BYTES + bytes.len())
+            .into_iter())
+        .for_each(prefetch);
         self.bytes.extend_from_slice(bytes);
         start..self.bytes.len()
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 use std::time::{Duration, Instant};
 
-use ahash::HashMap;
+use meridian_prefetch::{PrefetchMap, likely_entries, prefetch};
 use smallvec::SmallVec;
 
 use super::changes::ChangedRow;
@@ -32,6 +32,8 @@ const ROW_OVERHEAD_BYTES: usize = 128;
 const VALUE_STEP_BYTES: usize = 128;
 /// Writing a row costs about as much as so many copies of it for readers.
 const COPIES_PER_WRITE: usize = 16;
+/// Rows that are prefetched together.
+const PREFETCHED_ROWS: usize = 32;
 
 /// A short key lies in the table itself, which saves each fix a wait for memory.
 type DeferredKey = SmallVec<[u8; 36]>;
@@ -42,7 +44,7 @@ pub(super) type CopiedRow = (DeferredKey, Option<Vec<u8>>);
 /// See the module. Keys are without the prefix of the group.
 #[derive(Default)]
 pub(super) struct DeferredRows {
-    values: HashMap<DeferredKey, Option<Vec<u8>>>,
+    values: PrefetchMap<DeferredKey, Option<Vec<u8>>>,
     /// The keys of `values`, for readers of ranges.
     sorted_keys: BTreeSet<DeferredKey>,
     /// Whether `sorted_keys` has the many rows of the state machine, too. Most of them are written
@@ -90,7 +92,18 @@ impl DeferredRows {
         self.due.get_or_insert_with(|| {
             now + WRITE_DELAY_MAX - Duration::from_millis(random() % WRITE_SPREAD_MS)
         });
-        rows.for_each(|(key, value)| self.set(key, value));
+        for part in Vec::from_iter(rows).chunks(PREFETCHED_ROWS) {
+            self.prefetch(part);
+            part.iter().for_each(|(key, value)| self.set(key, *value));
+        }
+    }
+
+    /// Prefetches `rows`, and their old values.
+    fn prefetch(&self, rows: &[ChangedRow<'_>]) {
+        rows.iter().for_each(|(key, _)| prefetch(*key));
+        let known = likely_entries(&self.values, rows.iter().map(|(key, _)| key));
+        let old = known.iter().filter_map(|(_, value)| value.as_deref());
+        old.for_each(prefetch);
     }
 
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) {

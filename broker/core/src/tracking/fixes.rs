@@ -422,7 +422,8 @@ impl Tracking {
     fn prefetch(&self, shard: &Shard, items: &[(FixesItem, Option<Publisher>)]) {
         let first = items.iter().take(PREFETCHED_MAX);
         let inputs = first.filter_map(|(item, _)| self.geo.input(&item.message.topic));
-        let keys = Vec::from_iter(inputs.map(|(region, device)| self.device_key(region, device)));
+        let mut keys = Vec::with_capacity(PREFETCHED_MAX);
+        keys.extend(inputs.map(|(region, device)| self.device_key(region, device)));
         let keys = Vec::from_iter(keys.iter().map(|key| &**key));
         if let Some(state) = shard.replica() {
             state.prefetch_for_admission(&keys);

@@ -55,6 +55,10 @@ impl DeadlineTimer {
         self.poll(context)
     }
 
+    pub(super) fn prefetch(&self) {
+        self.timer.prefetch();
+    }
+
     fn rest(&mut self) {
         self.timer.reset(runtime::now() + UNLIMITED_TIMEOUT);
     }

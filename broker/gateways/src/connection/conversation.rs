@@ -10,6 +10,7 @@ use meridian_base::counters::SentPackets;
 use meridian_core::broker::Broker;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Session, WillAction};
+use meridian_prefetch::prefetch;
 use rustls::pki_types::CertificateDer;
 
 use super::groups::SharedMessages;
@@ -63,6 +64,18 @@ impl Conversation {
 
     pub(super) fn link(&self) -> Option<&AcceptedClient> {
         self.accepted.as_deref().map(|(link, _)| link)
+    }
+
+    /// Brings the parts that a publication needs into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        prefetch(&*self.context);
+        if let Some(accepted @ (link, parts)) = self.accepted.as_deref() {
+            prefetch(accepted);
+            prefetch(&*link.handle);
+            prefetch(link.client_id.as_str());
+            let devices = parts.publications.devices.as_deref();
+            devices.into_iter().for_each(prefetch);
+        }
     }
 
     pub(super) fn tracer(&self) -> ClientTracer<'_> {

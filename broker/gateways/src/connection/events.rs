@@ -46,6 +46,9 @@ pub(super) struct Wakeups {
     pub(super) ordered_to_end: Option<Instant>,
     /// Whether that order now comes before the data of the client.
     pub(super) reads_no_more: bool,
+    /// Whether a device that sends seldom waits for its next event. The state of its connection
+    /// leaves the processor's cache meanwhile.
+    pub(super) is_cold: bool,
 }
 
 impl Wakeups {
@@ -58,6 +61,7 @@ impl Wakeups {
             searching: false,
             ordered_to_end: None,
             reads_no_more: false,
+            is_cold: false,
         }
     }
 

@@ -84,6 +84,7 @@ use meridian_core::broker::Broker;
 use meridian_core::session::{Mail, TakenMail};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Session;
+use meridian_prefetch::prefetch;
 use packets::PacketStream;
 use read_limits::ReadLimits;
 pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
@@ -263,9 +264,22 @@ impl<S: ClientStream> Connection<S> {
     }
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<ConnectionEvent> {
+        if self.wakeups.is_cold {
+            self.prefetch();
+        }
         let (link, counters) = (self.conversation.link(), &self.conversation.broker.counters);
-        self.wakeups
-            .poll_event(&mut self.packets, &self.limits, link, counters, context)
+        let (wakeups, limits) = (&mut self.wakeups, &self.limits);
+        let event = wakeups.poll_event(&mut self.packets, limits, link, counters, context);
+        wakeups.is_cold = event.is_pending() && limits.tick_reads.are_on;
+        event
+    }
+
+    fn prefetch(&self) {
+        prefetch(self);
+        self.packets.stream.prefetch();
+        prefetch(&*self.limits);
+        self.wakeups.alarm.prefetch();
+        self.conversation.prefetch();
     }
 
     /// Handles the deadlines that have passed. Returns whether a client that published too fast may

@@ -38,6 +38,11 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {
     fn take_progress(&mut self) -> bool {
         false
     }
+
+    /// Brings the state of the stream into the processor's cache.
+    fn prefetch(&self) {
+        meridian_prefetch::prefetch(self);
+    }
 }
 
 impl ClientStream for TcpStream {
@@ -93,6 +98,9 @@ impl ClientStream for Box<dyn ClientStream> {
     }
     fn take_progress(&mut self) -> bool {
         (**self).take_progress()
+    }
+    fn prefetch(&self) {
+        (**self).prefetch();
     }
 }
 

@@ -5,8 +5,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ahash::HashMap;
 use compact_str::CompactString;
+use meridian_prefetch::{PrefetchMap, likely_entries, prefetch};
 
 use super::point::TrackPoint;
 use super::reader::overlaps;
@@ -97,7 +97,7 @@ fn size_of_box(extent: log::Extent) -> (i64, i64) {
 pub(crate) struct OpenBoxes {
     boxes: Vec<(Arc<str>, (i64, log::Extent))>,
     /// By device: its index in `boxes`.
-    indexes: HashMap<CompactString, usize>,
+    indexes: PrefetchMap<CompactString, usize>,
 }
 
 impl OpenBoxes {
@@ -122,8 +122,8 @@ impl OpenBoxes {
 
     /// See [`meridian_geo_engine::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, devices: &[&str]) {
-        for at in Vec::from_iter(devices.iter().filter_map(|key| self.indexes.get(*key))) {
-            std::hint::black_box(self.boxes[*at].1);
+        for (_, at) in likely_entries(&self.indexes, devices.iter()) {
+            prefetch(&self.boxes[*at]);
         }
     }
 

@@ -15,11 +15,12 @@ use crate::convert::{
 };
 use crate::device_topics::position_topic;
 use crate::effect::{Effect, FixResult, Reply};
+use crate::encoded_position::EncodedPosition;
 use crate::event::event_id;
 use crate::history::{PointRole, PublishedPoint, TrackPoint};
 use crate::keys;
+use crate::log;
 use crate::log::command::Body;
-use crate::log::{self, event};
 use crate::store::Writes;
 
 /// The message that fixes came with.
@@ -247,17 +248,14 @@ impl ShardState {
     ) -> Option<PublishedPoint> {
         let (device, region) = (device_name(publish.key), publish.region);
         let position = self.enrich(device, region, fix, publish.received_ms, report);
-        if !position.late {
+        let published = self.settings.history.map(|_| PublishedPoint::of(&position));
+        let position = EncodedPosition::new(position);
+        if !report.late {
             self.retained
                 .put_position(&position_topic(region, device), &position, writes);
         }
-        let published = self.settings.history.map(|_| PublishedPoint::of(&position));
-        self.events.append(
-            self.now_ms,
-            event::Body::Position(position),
-            writes,
-            effects,
-        );
+        let event = position.into_event(self.now_ms);
+        self.events.append_encoded(event, writes, effects);
         published
     }
 

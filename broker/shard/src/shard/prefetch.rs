@@ -29,7 +29,8 @@ impl ShardState {
             return;
         }
         let scope = DeviceKeys::of(&self.settings);
-        let keys = Vec::from_iter(fixes.clone().map(|(region, name)| scope.key(region, name)));
+        let mut keys = Vec::with_capacity(PREFETCHED_MAX);
+        keys.extend(fixes.clone().map(|(region, name)| scope.key(region, name)));
         let keys = Vec::from_iter(keys.iter().map(|key| &**key));
         self.engine.prefetch(&keys);
         self.work.open.prefetch(&keys);
