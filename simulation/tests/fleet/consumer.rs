@@ -62,11 +62,12 @@ fn a_consumer_keeps_up_with_three_regions_whose_entries_are_all_full() {
     fleet.seen.lock().stored = 5;
     fleet.run(3 * SECOND);
     let before = received.load(Ordering::Relaxed);
-    // Positions arrive in steps of thousands, of which one must not decide.
+    // The consumer gets thousands of positions at once, so a short time would not show its rate.
     let acknowledged = fleet.run(10 * SECOND).len();
     let read = received.load(Ordering::Relaxed) - before;
     assert!(acknowledged < 10 * 6 * 1500, "no overload: {acknowledged}");
-    assert!(10 * read > 9 * acknowledged, "{read} of {acknowledged}");
+    // It may fall behind by the positions of 0.4 s.
+    assert!(25 * read > 24 * acknowledged, "{read} of {acknowledged}");
     fleet.environment.cluster.end();
 }
 
