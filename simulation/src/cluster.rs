@@ -384,7 +384,7 @@ impl Cluster {
             is_foreign_page: false,
         });
         self.sim
-            .spawn(id, connection::serve(server, peer, broker).boxed());
+            .spawn(id, connection::serve_boxed(Box::new(server), peer, broker));
         Some(client)
     }
 

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use super::Authenticator;
 use super::tokens::{KeyRefresh, TokenError, TokenValidator, ValidToken};
+use meridian_base::runtime;
 
 impl Authenticator {
     /// Lets tokens with unknown keys ask `refresh` for a fetch, and begins with the keys that it
@@ -28,6 +29,7 @@ impl Authenticator {
 
     /// Verifies `token` by `tokens`. If they lack its key, waits for newer ones at most until
     /// `until`.
+    #[runtime::boxed_future]
     pub(super) async fn verify_token(
         &self,
         tokens: Arc<TokenValidator>,

@@ -18,6 +18,7 @@ use crate::peer::AddressGroup;
 use crate::turns::HashTurn;
 use crate::users::Users;
 use crate::verified::VerifiedPasswords;
+use meridian_base::runtime;
 
 /// A hash of no password, with the cost of those that [`password::hash`] makes.
 const DECOY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$\
@@ -81,6 +82,7 @@ impl Authenticator {
     }
 
     /// Returns the user if `password` is its password. Waits until `until` for its turn.
+    #[runtime::boxed_future]
     pub(super) async fn verify(
         &self,
         name: &str,

@@ -17,6 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// Makes an `async fn` return a boxed future, so that only its own crate compiles it.
+///
+/// Otherwise each codegen unit that awaits the function compiles it again, with all that it awaits.
+/// A call costs one allocation, and the future of the caller needs no room for this one.
+pub use async_recursion::async_recursion as boxed_future;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 pub use periodic::sleep_interval;

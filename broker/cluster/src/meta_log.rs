@@ -154,6 +154,7 @@ impl MetaLog {
 
     /// Waits until this node's copy of the meta group has all entries that the leader had at the
     /// call. Returns whether it has.
+    #[runtime::boxed_future]
     pub async fn catch_up(&self) -> bool {
         let group = &self.group;
         let Some(leader) = group.status().leader else {
@@ -299,6 +300,7 @@ impl MetaLog {
     ///
     /// # Errors
     /// [`CommandRefusal`].
+    #[runtime::boxed_future]
     pub async fn change(&self, mut entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
         let deadline = runtime::now() + CHANGE_TIMEOUT;
         let bytes = entry.encoded_len();
@@ -347,6 +349,7 @@ impl MetaLog {
     }
 
     /// Changes the meta group's state as its leader in `term`; with `None`, in any term.
+    #[runtime::boxed_future]
     pub(crate) async fn change_in_term(
         &self,
         mut entry: log::MetaEntry,

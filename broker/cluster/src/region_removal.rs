@@ -152,6 +152,7 @@ fn describe(contents: &Contents) -> String {
 ///
 /// # Errors
 /// [`NotRemoved`].
+#[runtime::boxed_future]
 pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRemoved> {
     let found = local.groups.meta.lock().removable(name)?.clone();
     let region = region_of(&found).to_owned();

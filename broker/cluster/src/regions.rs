@@ -72,6 +72,7 @@ impl RegionShards {
     ///
     /// # Errors
     /// [`OpenGroupError`]; it may be tried again.
+    #[runtime::boxed_future]
     pub async fn open_shards(&self) -> Result<(), OpenGroupError> {
         let Some(map) = self.groups.meta.lock().map().cloned() else {
             return Ok(());

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_core::call::CallError;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -87,6 +88,7 @@ pub async fn compare_replicas(
     compare_within(groups, group, FINGERPRINT_TIMEOUT).await
 }
 
+#[runtime::boxed_future]
 async fn compare_within(
     groups: &LocalGroups,
     group: &str,

@@ -410,6 +410,7 @@ impl Broker {
         }
     }
 
+    #[runtime::boxed_future]
     async fn publish_one(
         &self,
         message: RoutedMessage,

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_base::audit;
+use meridian_base::{audit, runtime};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport, long_copy};
@@ -80,11 +80,17 @@ pub(crate) async fn call_node<C: Call>(
     call: C,
     timeout: Duration,
 ) -> Result<C::Reply, CallError> {
-    C::decode_reply(
-        transport
-            .request(node, call.encode_request(), timeout)
-            .await,
-    )
+    C::decode_reply(send(transport, node, call.encode_request(), timeout).await)
+}
+
+#[runtime::boxed_future]
+async fn send(
+    transport: &Transport,
+    node: NodeId,
+    request: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, RequestError> {
+    transport.request(node, request, timeout).await
 }
 
 /// Calls the node at `address`, which need not be a member, over a connection of its own.

@@ -63,6 +63,7 @@ impl Replicas {
     /// Opens a shard for [`Replicas::add`]. Its region moves there from the shards named
     /// `sources`. Regardless of `with_replica`, the shard has a replica in use if this node
     /// [stores](Replicas::stores) it, or founds it alone.
+    #[runtime::boxed_future]
     pub async fn open(
         &self,
         index: ShardIndex,

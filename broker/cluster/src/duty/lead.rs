@@ -87,7 +87,7 @@ impl Lead {
             let Some(entry) = entry else {
                 return Ok(false);
             };
-            let changed = Box::pin(self.meta.change_in_term(entry, Some(self.term)));
+            let changed = self.meta.change_in_term(entry, Some(self.term));
             if changed.await? != MetaReply::Overtaken {
                 return Ok(true);
             }

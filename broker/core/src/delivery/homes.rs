@@ -220,6 +220,7 @@ async fn catch_up(
 
 /// Proposes a command that may safely be in the log twice, until the shard answers. Returns `None`
 /// if this node stops or the shard was removed.
+#[runtime::boxed_future]
 pub(super) async fn propose(
     shard: &Shard,
     command: log::command::Body,

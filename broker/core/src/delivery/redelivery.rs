@@ -156,6 +156,7 @@ async fn begin_in_order(mut steps: Vec<BoxFuture<'_, ()>>) {
 
 /// Commits a returned message to the log of `shard`, or to the next one if that shard is being
 /// removed.
+#[runtime::boxed_future]
 async fn give_back(
     shards: &Shards,
     mut shard: ShardIndex,

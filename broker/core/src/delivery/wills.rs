@@ -7,6 +7,7 @@ use meridian_access::{Access, OwnRules, RuleClient};
 use meridian_auth::Authenticator;
 use meridian_base::clock::Clocks;
 use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::{Reply, log};
 
@@ -27,6 +28,7 @@ pub(super) fn is_confirmed(shards: &Shards, will: &log::Once) -> bool {
 /// Publishes a will under its exactly-once id, confirms it, and deletes the id, in this order.
 /// After a crash at any point, the id or the confirmation shows which steps were done. A will that
 /// its client may no longer publish is only confirmed.
+#[runtime::boxed_future]
 pub(super) async fn publish_will(
     shards: &Shards,
     (auth, access): (&Authenticator, &Access),
@@ -134,6 +136,7 @@ fn may_still_publish(
 /// A former leader of the home may have read the will before it was confirmed, and its publication
 /// may still be on the way. Without the id, `shard` rejects it only if it knows a later term. So
 /// the present leader deletes the id, after `shard` knows its term.
+#[runtime::boxed_future]
 pub(super) async fn release(
     shards: &Shards,
     shard: ShardIndex,

@@ -52,6 +52,7 @@ impl StoredReplica {
 
 /// Waits until the store of a shard has all that its state has. `None` if that takes too long, or
 /// if this node uses no replica.
+#[runtime::boxed_future]
 pub(super) async fn stored(shard: &Shard, begun: Instant) -> Option<StoredReplica> {
     let (usage, mut replacement) = (shard.watch_replica(), shard.reader.watch_replacement());
     let applied = shard.replica()?.progress();

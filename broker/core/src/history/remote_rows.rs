@@ -78,6 +78,7 @@ pub(super) async fn read<T: Send + 'static>(
     }
 }
 
+#[runtime::boxed_future]
 async fn ask_source(
     shards: &Shards,
     shard: &Shard,

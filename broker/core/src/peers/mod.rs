@@ -194,6 +194,7 @@ impl Peers {
     }
 
     /// Has `node` read all that a client has sent to it. Returns when that is done, or cannot be.
+    #[runtime::boxed_future]
     pub async fn drain_connection(&self, node: NodeId, client_id: &str, timeout: Duration) {
         let drain = DrainCall(client_id.to_owned());
         if let Some(Err(error)) = self.call_unless_silent(node, drain, timeout).await {

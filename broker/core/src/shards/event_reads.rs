@@ -86,6 +86,7 @@ impl Shard {
     }
 
     /// Waits until this replica has the events below `known_end` of the asking node.
+    #[runtime::boxed_future]
     pub(crate) async fn reach_known_end(&self, known_end: u64) -> Result<(), String> {
         let has_all = self.has_delivered(Offset(known_end), EVENTS_TIMEOUT).await;
         (has_all.then_some(())).ok_or_else(|| "its replica lags".to_owned())
@@ -115,6 +116,7 @@ impl Shards {
     ///
     /// # Errors
     /// [`Unanswered`].
+    #[runtime::boxed_future]
     pub async fn event_range(&self, shard: &Shard) -> Result<(Offset, Offset), Unanswered> {
         self.ask_for_ends(shard, Respondent::Replica).await
     }
@@ -135,6 +137,7 @@ impl Shards {
     ///
     /// # Errors
     /// [`Unanswered`].
+    #[runtime::boxed_future]
     pub async fn read_events(
         &self,
         shard: &Shard,
@@ -198,6 +201,7 @@ impl Shards {
 
     /// On a node without a replica, waits until the events of all acknowledged commands are
     /// delivered. If no leader answers within `timeout`, the events of any replica must do.
+    #[runtime::boxed_future]
     pub async fn catch_up_events(&self, shard: &Shard, timeout: Duration) {
         if shard.has_replica() {
             return;

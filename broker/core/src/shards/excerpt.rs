@@ -108,6 +108,7 @@ impl Shard {
 
     /// Waits until [`Shard::home_state`] shows all commands for which this node has a reply.
     /// Returns false if that takes too long.
+    #[runtime::boxed_future]
     pub async fn show_own_commands(&self) -> bool {
         let index = self.acknowledged_index().max(1);
         let (mut usage, mut shown) = (self.watch_replica(), self.excerpt.shown_index.subscribe());
@@ -155,6 +156,7 @@ impl Shards {
     }
 
     /// Like [`Shard::catch_up`], for [`Shard::home_state`].
+    #[runtime::boxed_future]
     pub async fn catch_up_sessions(&self, home: &Shard, timeout: Duration) -> bool {
         if home.has_replica() {
             return home.catch_up(timeout).await;

@@ -79,7 +79,7 @@ impl Shards {
         uses_pointers: bool,
     ) -> Result<SessionPlace, CommandRefusal> {
         if let Some(unknown) = self.unknown_home(client_id)
-            && !Box::pin(unknown.show_own_commands()).await
+            && !unknown.show_own_commands().await
         {
             return Err(CommandRefusal::Unavailable);
         }

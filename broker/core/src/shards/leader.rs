@@ -234,12 +234,14 @@ impl Leader {
 
     /// Waits until this node's replica has applied everything that was acknowledged before on any
     /// node. Returns whether it has; false if this node uses no replica.
+    #[runtime::boxed_future]
     pub(crate) async fn catch_up(&self, leading: &Leading) -> bool {
         self.reaches(self.newest_index(leading).await).await
     }
 
     /// An index behind everything that was acknowledged before on any node. `None` if no leader
     /// has answered, or if this node uses no replica.
+    #[runtime::boxed_future]
     pub(super) async fn newest_index(&self, leading: &Leading) -> Option<u64> {
         let leader = (*self.watch.borrow()).filter(|_| self.usage.is_in_use())?;
         match leader == self.transport.node() {
@@ -249,6 +251,7 @@ impl Leader {
     }
 
     /// Waits a moment until the replica that this node uses has applied `index`.
+    #[runtime::boxed_future]
     pub(super) async fn reaches(&self, index: Option<u64>) -> bool {
         match index.filter(|_| self.usage.is_in_use()) {
             Some(index) => self.group.has_applied(index, READ_TIMEOUT).await,

@@ -212,6 +212,7 @@ impl Shard {
     /// Waits until this replica has applied everything that was acknowledged on any node. Gives up
     /// after `timeout`, for example without a leader. Returns whether it has caught up; false at
     /// once if this node uses no replica, or if the shard is down.
+    #[runtime::boxed_future]
     pub async fn catch_up(&self, timeout: Duration) -> bool {
         // A replica that always lags would never reach the newest index. A new leader may have a
         // shorter log, though, so each attempt asks again.
@@ -237,16 +238,17 @@ impl Shard {
         if self.group.applied_index() >= index {
             return self.has_replica();
         }
+        self.wait_for_entry(index, timeout).await && self.has_replica()
+    }
+
+    #[runtime::boxed_future]
+    async fn wait_for_entry(&self, index: u64, timeout: Duration) -> bool {
         let mut usage = self.watch_replica();
-        // Boxed, so that the future of each connection does not grow by this rare wait.
-        let applied = Box::pin(async {
-            tokio::select! {
-                biased;
-                _ = usage.wait_for(|has_replica| !has_replica) => false,
-                is_applied = self.group.has_applied(index, timeout) => is_applied,
-            }
-        });
-        applied.await && self.has_replica()
+        tokio::select! {
+            biased;
+            _ = usage.wait_for(|has_replica| !has_replica) => false,
+            is_applied = self.group.has_applied(index, timeout) => is_applied,
+        }
     }
 
     /// Records that a client of this node learns the outcome of the entries up to `index`. Other

@@ -46,6 +46,7 @@ impl Shard {
 
     /// Catches up with a log entry, after the cheaper ways have had their time. Followers with slow
     /// disks confirm their leader too late, but they do commit an entry.
+    #[runtime::boxed_future]
     pub(crate) async fn catch_up_by_entry(&self) -> bool {
         runtime::sleep(WITHOUT_ENTRY_TIMEOUT).await;
         self.propose_barrier().await.is_ok()
@@ -64,15 +65,16 @@ impl Shards {
     }
 
     /// The same for a cluster that may be too slow to confirm its leader in time.
+    #[runtime::boxed_future]
     pub async fn catch_up_patiently(&self, shard: &Shard, timeout: Duration) -> bool {
-        let caught_up = Box::pin(async {
+        let caught_up = async {
             tokio::select! {
                 biased;
                 true = self.catch_up_with(shard, timeout) => true,
                 true = shard.catch_up_by_entry() => true,
                 else => false,
             }
-        });
+        };
         shard
             .unless_down(runtime::timeout(timeout, caught_up))
             .await
@@ -92,6 +94,7 @@ impl Shards {
         }
     }
 
+    #[runtime::boxed_future]
     async fn ask_progress(&self, shard: &Shard, of: Respondent) -> Result<Offset, Unanswered> {
         let query = v1::ReplicaProgressQuery {};
         let progress = self.ask(shard, &AskProgress, query, of).await?;

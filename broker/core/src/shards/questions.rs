@@ -224,13 +224,28 @@ impl Shard {
             respondent: respondent.into(),
             at_least,
         };
-        metrics::counter!("meridian_shard_questions_total", "question" => Q::NAME).increment(1);
         let decode = |answer| Q::Answer::decode(answer).map_err(|_| CallError::Unexpected);
-        let answer = self.leader.call(node, ask, timeout).await.and_then(decode);
+        let answer = self
+            .send_question(node, ask, timeout)
+            .await
+            .and_then(decode);
         answer.inspect_err(|_| self.remote.avoid(node))
     }
 
+    #[runtime::boxed_future]
+    async fn send_question(
+        &self,
+        node: NodeId,
+        ask: v1::Ask,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        let question = ask.question.clone();
+        metrics::counter!("meridian_shard_questions_total", "question" => question).increment(1);
+        self.leader.call(node, ask, timeout).await
+    }
+
     /// Waits until the replica of this node is as new as a question needs it.
+    #[runtime::boxed_future]
     async fn may_answer(&self, respondent: Respondent, at_least: u64) -> Result<(), String> {
         if !self.has_replica() {
             return Err("it has no replica of the shard".to_owned());

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_base::memory::Memory;
+use meridian_base::runtime;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
@@ -185,10 +186,11 @@ impl RetainedQuota {
     ) -> Result<Reservation, Unanswered> {
         match self.try_reserve(message, shards) {
             Some(reservation) => Ok(reservation),
-            None => Box::pin(self.reserve_by_questions(message, shards)).await,
+            None => self.reserve_by_questions(message, shards).await,
         }
     }
 
+    #[runtime::boxed_future]
     async fn reserve_by_questions(
         &self,
         message: &RoutedMessage,
@@ -346,6 +348,7 @@ async fn ask_for_topic(
         .await
 }
 
+#[runtime::boxed_future]
 async fn ask_each(
     shards: &Shards,
     asked: Vec<&Shard>,

@@ -167,6 +167,7 @@ impl RetainedShares {
     }
 
     /// Counts again if that is due. A shard that does not answer keeps its last count.
+    #[runtime::boxed_future]
     pub(super) async fn update(&self, shards: &Shards) {
         if self.is_current() {
             return;

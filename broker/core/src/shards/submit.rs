@@ -42,6 +42,7 @@ impl Shard {
         self.propose_with(connection, command, Waiter::Reply).await
     }
 
+    #[runtime::boxed_future]
     async fn propose_with(
         &self,
         connection: Option<log::Connection>,
@@ -64,9 +65,8 @@ impl Shard {
             Ok(Err(_)) => return Err(CommandRefusal::Unavailable),
             Err(_) => return Err(CommandRefusal::Unknown),
         };
-        let is_shown = !changes_excerpt
-            || had_replica && self.has_replica()
-            || Box::pin(self.show_own_commands()).await;
+        let is_shown =
+            !changes_excerpt || had_replica && self.has_replica() || self.show_own_commands().await;
         is_shown.then_some(reply).ok_or(CommandRefusal::Unknown)
     }
 
@@ -103,6 +103,21 @@ impl Shard {
     /// to the client's socket. If the log stands still for long, for example without a leader,
     /// the command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
+        // Each position comes here, and must need no allocation while the queue has room.
+        if let Some(slot) = self.free_slot_for(&proposal) {
+            slot.send(proposal);
+            return true;
+        }
+        self.submit_when_there_is_room(proposal).await
+    }
+
+    fn free_slot_for(&self, proposal: &Proposal) -> Option<QueueSlot<'_, Box<Proposal>>> {
+        let bytes = proposal.command.encoded_len();
+        self.proposals.try_reserve(bytes, 0)
+    }
+
+    #[runtime::boxed_future]
+    async fn submit_when_there_is_room(&self, proposal: Box<Proposal>) -> bool {
         let bytes = proposal.command.encoded_len();
         match self.wait_for_room(&self.proposals, bytes, 0).await {
             Ok(Some(place)) => {

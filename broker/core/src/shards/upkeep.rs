@@ -93,6 +93,7 @@ fn seen_interval(shard: &Shard) -> Duration {
 
 /// Puts the suppressed fixes of the shard `name` into its log. Call this before the node stops
 /// leading it: no other node has them, and they would be missing in the history.
+#[runtime::boxed_future]
 pub async fn store_suppressed_fixes(shards: &Arc<Shards>, name: &str) {
     let Some(shard) = shards.named(name).filter(|shard| shard.leading.leads()) else {
         return;

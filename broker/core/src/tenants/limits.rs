@@ -123,7 +123,7 @@ pub async fn admits_device(
         return Ok(true);
     };
     let key = tracking.device_key(region, device);
-    let exists = Box::pin(tracking.exists(&key)).await?;
+    let exists = tracking.exists(&key).await?;
     Ok(exists || usage.meter(&tenant.name).admit_device(&key, limit))
 }
 

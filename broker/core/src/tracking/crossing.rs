@@ -86,7 +86,7 @@ impl Tracking {
     ) -> Result<(), CommandRefusal> {
         let search = self.search(device).await;
         let last = LastFix::of(&search);
-        let moved = Box::pin(self.move_device(device, (to, region), search)).await;
+        let moved = self.move_device(device, (to, region), search).await;
         let exists = moved.inspect_err(|error| {
             tracing::debug!(device, region, %error, "Could not bring a device into a region");
         })?;
@@ -129,6 +129,7 @@ impl Tracking {
 
     /// Moves a device to a shard and a region, beginning with the traces in `search`. Returns
     /// whether the device has a state.
+    #[runtime::boxed_future]
     async fn move_device(
         &self,
         device: &str,

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_base::runtime;
 use tokio::sync::watch;
 
 use super::Tracking;
@@ -33,6 +34,7 @@ impl Tracking {
     }
 
     /// Does the same, and returns the shards with which this node has not caught up.
+    #[runtime::boxed_future]
     pub(super) async fn lagging_shards(&self) -> Vec<ShardIndex> {
         let Freshness {
             asked,

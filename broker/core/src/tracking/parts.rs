@@ -73,6 +73,7 @@ impl Tracking {
     /// returns when the last one is on its way, or applied if they go in slices.
     ///
     /// The caller must not hold the shard map if they [may need parts](may_need_parts).
+    #[runtime::boxed_future]
     pub async fn send_fixes(&self, index: ShardIndex, mut fixes: Box<FixesPublish>) {
         if !may_need_parts(&fixes.item.message) {
             return self.shards.get(index).submit_fixes(fixes).await;

@@ -102,6 +102,7 @@ async fn serve_devices(
 }
 
 /// Sends fixes of one device. Returns when each publish has its outcome.
+#[runtime::boxed_future]
 async fn send_in_order(tracking: &Tracking, usage: &TenantUsage, fixes: Vec<RefusedFixes>) {
     let (tickets, mut rest): (Vec<_>, VecDeque<_>) = fixes.into_iter().unzip();
     let newest = tickets.last().map(|ticket| ticket.since);

@@ -91,12 +91,13 @@ impl Tracking {
     }
 
     /// Searches one shard, in the same way as [`Tracking::search`]. `None` without an answer.
+    #[runtime::boxed_future]
     pub(super) async fn search_in(&self, shard: &Shard, device: &str) -> Option<DeviceSearch> {
         if self.has_all_replicas() {
             let here = search_replicas_of(std::iter::once(shard), device);
             return Some(here).filter(|here| here.searched == Searched::Replicas);
         }
-        let reply = Box::pin(self.ask_node(shard.leader.node()?, device)).await?;
+        let reply = self.ask_node(shard.leader.node()?, device).await?;
         let mut search = DeviceSearch::new(Searched::SomeShards);
         self.add_reply(&mut search, &reply, |index| index == shard.index);
         Some(search).filter(|search| !search.answered.is_empty())
@@ -157,6 +158,7 @@ impl Tracking {
 
     /// Whether no replica that is left of the shards that are down has a trace of a device. `None`
     /// if one of them has not answered.
+    #[runtime::boxed_future]
     pub(super) async fn is_unknown_to_survivors(&self, device: &str) -> Option<bool> {
         let query = v1::NameList {
             names: vec![device.to_owned()],
@@ -172,6 +174,7 @@ impl Tracking {
         Some(is_unknown)
     }
 
+    #[runtime::boxed_future]
     async fn ask_node(&self, node: NodeId, device: &str) -> Option<SharedReply> {
         if node == self.id {
             let reply = self.search_as_leader(&[device.to_owned()]).await;
@@ -252,6 +255,7 @@ impl Tracking {
     ///
     /// # Errors
     /// [`CommandRefusal::Unavailable`] if a shard that may have the device has no leader.
+    #[runtime::boxed_future]
     pub(crate) async fn exists(&self, device: &str) -> Result<bool, CommandRefusal> {
         let (begun, mut earlier) = (runtime::now(), None);
         loop {

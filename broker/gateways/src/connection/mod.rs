@@ -105,7 +105,11 @@ struct Connection<S> {
 }
 
 /// Serves one client from its first byte to its last.
-pub async fn serve<S: ClientStream>(stream: S, peer: Box<ClientOrigin>, broker: Arc<Broker>) {
+pub(crate) async fn serve<S: ClientStream>(
+    stream: S,
+    peer: Box<ClientOrigin>,
+    broker: Arc<Broker>,
+) {
     broker.counters.connected();
     let mut connection = Connection::new(stream, peer, broker);
     let reason = connection.run().await;
@@ -120,6 +124,16 @@ pub async fn serve<S: ClientStream>(stream: S, peer: Box<ClientOrigin>, broker: 
     // Boxed, because it runs only once: the connection's future needs no room for it all the time.
     Box::pin(closing::finish(conversation, packets, rates)).await;
     conversation.broker.counters.disconnected();
+}
+
+/// Does the same as `serve` for the rarer kinds of streams, which share one compiled copy of it.
+#[runtime::boxed_future]
+pub async fn serve_boxed(
+    stream: Box<dyn ClientStream>,
+    peer: Box<ClientOrigin>,
+    broker: Arc<Broker>,
+) {
+    serve(stream, peer, broker).await;
 }
 
 impl<S: ClientStream> Connection<S> {

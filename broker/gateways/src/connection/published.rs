@@ -83,7 +83,7 @@ impl PendingShards {
                 }
                 if !shard.has_replica() {
                     let left = NEW_LEADER_TIMEOUT.saturating_sub(runtime::since(begun));
-                    Box::pin(broker.shards.catch_up_events(shard, left)).await;
+                    broker.shards.catch_up_events(shard, left).await;
                 }
             })
             .collect();

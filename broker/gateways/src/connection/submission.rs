@@ -80,13 +80,10 @@ impl ShardSubmission {
 pub(super) async fn submit(broker: &Broker, submission: Option<ShardSubmission>) {
     match submission {
         Some(ShardSubmission::Command(shard, proposal)) => {
-            let shard = broker.shards.get(shard);
-            if let Err(proposal) = shard.try_submit(proposal) {
-                Box::pin(shard.submit_with(proposal)).await;
-            }
+            broker.shards.get(shard).submit_with(proposal).await;
         }
         Some(ShardSubmission::Fixes(shard, fixes)) => {
-            Box::pin(broker.tracking.send_fixes(shard, fixes)).await;
+            broker.tracking.send_fixes(shard, fixes).await;
         }
         Some(ShardSubmission::Crossing(shard, crossing)) => {
             Box::pin(crossing.submit(broker, shard)).await;

@@ -158,7 +158,7 @@ async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, accep
         certificate_check: handshaken.certificate_check,
         is_foreign_page: false,
     });
-    connection::serve(handshaken.stream, peer, acceptor.broker).await;
+    connection::serve_boxed(handshaken.stream, peer, acceptor.broker).await;
     // The last packet may still be on its way, and would be lost with the connection.
     let _closed = tokio::time::timeout(LINGER_TIMEOUT, connection.closed()).await;
     connection.close(VarInt::from_u32(0), b"");

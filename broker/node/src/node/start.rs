@@ -103,7 +103,7 @@ impl Node {
         let node = tokio::select! {
             biased;
             _ = storage.replaced() => return Err(StartError::Replaced),
-            node = Box::pin(Self::start_on(options, identity, backend, transport, &calls, startup)) => node?,
+            node = Self::start_on(options, identity, backend, transport, &calls, startup) => node?,
         };
         let readiness = Arc::clone(&node.cluster.readiness);
         node.spawn(run_readiness(readiness, node.stop.subscribe()));
@@ -139,6 +139,7 @@ impl Node {
         Self::start_on(options, identity, backend, transport, calls, &startup).await
     }
 
+    #[runtime::boxed_future]
     async fn start_on(
         mut options: NodeOptions,
         identity: RunIdentity,

@@ -79,6 +79,7 @@ impl Tracking {
         Ok(())
     }
 
+    #[runtime::boxed_future]
     async fn step(
         &self,
         shard: ShardIndex,
@@ -107,6 +108,7 @@ impl Tracking {
 
     /// Asks the leader of a shard to release a device. Only the leader knows the fixes that are in
     /// no log.
+    #[runtime::boxed_future]
     pub(super) async fn release(
         &self,
         shard: &Shard,
@@ -172,6 +174,7 @@ impl Tracking {
 
     /// Transfers a released device, with its retained position, to the shard that it was released
     /// to.
+    #[runtime::boxed_future]
     pub(super) async fn hand_over(
         &self,
         device: &str,

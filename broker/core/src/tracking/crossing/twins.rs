@@ -140,6 +140,7 @@ impl Tracking {
 
     /// Takes the next step after which only the state with the newest fix is left. A state that a
     /// lagging replica shows has moved on, and the log ignores a release of it.
+    #[runtime::boxed_future]
     pub(super) async fn unite(
         &self,
         device: &str,

@@ -111,6 +111,7 @@ impl Tracking {
 
     /// Moves a device back to the place of its `last` fix, unless it has a newer one. Returns false
     /// if that has failed.
+    #[runtime::boxed_future]
     async fn return_device(&self, device: &str, last: &LastFix) -> bool {
         let search = self.search(device).await;
         let was_late = |now: LastFix| now.region != last.region && now.ts_ms <= last.ts_ms;

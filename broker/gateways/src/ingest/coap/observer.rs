@@ -109,7 +109,8 @@ impl Observer {
         // The broker asks for a client only after one and a half times as long. So a client that
         // registers again is never woken in between.
         let max_age_s = broker.session_limits.server_keep_alive_max_s.into();
-        runtime::spawn(connection::serve(stream, peer, Arc::clone(&broker)));
+        let served = connection::serve_boxed(Box::new(stream), peer, Arc::clone(&broker));
+        runtime::spawn(served);
         let (commands, receiver) = mpsc::channel(CHANNEL_MAX);
         let (sender, notices) = mpsc::channel(CHANNEL_MAX);
         let session = ObserverSession {
