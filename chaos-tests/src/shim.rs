@@ -3,10 +3,13 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+const SOURCE: &str = include_str!("preload.c");
 
 /// Indexes into the shared page, in the order of `preload.c`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,13 +60,18 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// Compiles the library with `cc`, into the folder of the running program.
+    /// Compiles the library with `cc`, into the folder of the running program, unless it is there.
     ///
     /// # Errors
     /// Returns the output of the compiler.
     pub fn build() -> Result<Self, String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let folder = program.parent().ok_or("the program has no folder")?;
+        let version = BuildHasherDefault::<DefaultHasher>::new().hash_one(SOURCE);
+        let library = folder.join(format!("chaos-preload-{version:016x}.so"));
+        if library.exists() {
+            return Ok(Shim { library });
+        }
         let describe = |error: io::Error| error.to_string();
         // Other processes may be compiling the library, or have it loaded. A rename replaces it
         // atomically.
@@ -72,8 +80,7 @@ impl Shim {
             work.path().join("preload.c"),
             work.path().join("preload.so"),
         );
-        let library = folder.join("chaos-preload.so");
-        std::fs::write(&source, include_str!("preload.c")).map_err(describe)?;
+        std::fs::write(&source, SOURCE).map_err(describe)?;
         let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
         let compiled = Command::new(&compiler)
             .args([

@@ -19,3 +19,6 @@ mod seeds;
 mod starts;
 mod support;
 mod tables;
+
+// The tests allocate much, and jemalloc does that sooner than the C library, which it replaces.
+use tikv_jemallocator as _;

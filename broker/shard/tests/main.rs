@@ -13,3 +13,6 @@ mod replicas;
 mod retained;
 mod sessions;
 mod support;
+
+// The tests allocate much, and jemalloc does that sooner than the C library, which it replaces.
+use tikv_jemallocator as _;

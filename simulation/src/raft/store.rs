@@ -1,5 +1,6 @@
 //! A group's state on one node, with a fingerprint that is updated by each write.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -41,12 +42,8 @@ impl Store {
 }
 
 fn hash(kind: u8, key: &[u8], value: &[u8]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64 ^ u64::from(kind);
-    let length = (key.len() as u64).to_be_bytes();
-    for byte in length.iter().chain(key).chain(value) {
-        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    hash
+    // This hasher has fixed keys, so equal rows have equal hashes on all nodes and in all runs.
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((kind, key, value))
 }
 
 /// A store with several readers and writers.
