@@ -9,12 +9,25 @@ import subprocess
 import tempfile
 import time
 import urllib.request
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 from browser_pages import browser, open_page  # noqa: F401
+
+# These files have few tests, and a long one among them.
+LONG_FILES = {
+    "test_backup_faults.py", "test_customer_links.py", "test_day_copy.py", "test_figures.py",
+    "test_jobs.py", "test_phone_app.py",
+}
+
+
+def pytest_collection_modifyitems(items):
+    """Lets the longest files begin first. Otherwise the last one would run while a core is idle."""
+    counts = Counter(item.path for item in items)
+    items.sort(key=lambda item: (item.path.name not in LONG_FILES, -counts[item.path], item.path))
 
 
 def run_async(coroutine):
