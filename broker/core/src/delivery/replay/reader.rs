@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use meridian_base::runtime;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::topic::PROTOBUF;
@@ -156,7 +155,6 @@ impl ReplayReader {
 
 impl ReplayCursor {
     /// Reads on if the pass has further events and none is at hand. Returns those that are gone.
-    #[runtime::boxed_future]
     async fn fill(
         &mut self,
         shards: &Shards,
