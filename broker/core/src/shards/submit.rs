@@ -103,7 +103,7 @@ impl Shard {
     /// to the client's socket. If the log stands still for long, for example without a leader,
     /// the command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
-        // Each position comes here, and must need no allocation while the queue has room.
+        // Each fix of a batch comes here, so only the wait for room is boxed.
         if let Some(slot) = self.free_slot_for(&proposal) {
             slot.send(proposal);
             return true;

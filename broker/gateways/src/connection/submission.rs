@@ -76,7 +76,7 @@ impl ShardSubmission {
     }
 }
 
-/// Waits only if the shard has no room. Only then is memory allocated for the waiting.
+/// Submits, and waits if the shard has no room.
 pub(super) async fn submit(broker: &Broker, submission: Option<ShardSubmission>) {
     match submission {
         Some(ShardSubmission::Command(shard, proposal)) => {
