@@ -495,10 +495,9 @@ impl Outbound {
             self.unanswered <= self.window.size_max(),
             "no more is sent than may wait for an answer"
         );
-        // Many messages are counted only at some numbers: otherwise slow tests would take quadratic
-        // time. A wrong count stays wrong until then.
-        let messages = self.waiting.len() + self.flows.len();
-        if messages > 64 && !messages.is_power_of_two() {
+        // A long queue is checked only at some lengths: otherwise slow tests would take quadratic
+        // time.
+        if self.waiting.len() > 64 && !self.waiting.len().is_power_of_two() {
             return;
         }
         let bytes = self.waiting.iter().map(WaitingPublish::own_bytes);
