@@ -110,6 +110,8 @@ where
 {
     let Some(runtime) = stand_in::current() else {
         let failed: fn(JoinError) -> TaskFailed = TaskFailed::Tokio;
+        // Boxed, so that Tokio's part of a task is compiled for each output and not for each task.
+        let task: BoxFuture<'static, F::Output> = Box::pin(task);
         return Either::Left(tokio::spawn(task).map_err(failed));
     };
     let (sender, receiver) = oneshot::channel();

@@ -7,8 +7,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::shards::{Question as _, Respondent, Shard};
 use meridian_node::node::Node;
 use meridian_proto::NodeId;

@@ -11,8 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::{join_all, try_join_all};
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all, try_join_all};
 use meridian_cluster::Vitals;
 use meridian_core::shards::{Question, Shard, Shards};
 use meridian_proto::NodeId;

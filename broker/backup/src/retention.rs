@@ -8,7 +8,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::future::try_join_all;
+use meridian_base::runtime::try_join_all;
 use meridian_raft::in_place;
 
 use crate::ancestry::Backup;

@@ -5,6 +5,7 @@
 //! that depends on a seed. Sockets, the HTTP API and the command line are never simulated, and use
 //! tokio directly.
 
+mod joins;
 mod periodic;
 mod waits;
 
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// A call costs one allocation, and the future of the caller needs no room for this one.
 pub use async_recursion::async_recursion as boxed_future;
 use futures::future::BoxFuture;
+pub use joins::{join_all, try_join_all};
 use parking_lot::Mutex;
 pub use periodic::sleep_interval;
 pub use waits::{poll_until, retry_until, wait_until};

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime::join_all;
 use meridian_core::call::CallError;
 use meridian_core::dead_letters::erase_dead_letters;
 use meridian_core::tracking::Tracking;
@@ -37,7 +38,7 @@ impl DeadLetterEraser {
             let nodes = others.iter().copied().chain([self.tracking.id]);
             let asked = nodes.map(|node| self.erase_at(node, devices.to_vec()));
             let mut missed = Vec::new();
-            for answer in futures::future::join_all(asked).await {
+            for answer in join_all(asked).await {
                 match answer {
                     Ok(count) => erased += count,
                     Err(reason) => missed.push(reason),

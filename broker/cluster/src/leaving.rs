@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use meridian_base::runtime::join_all;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
 use meridian_raft::GroupStatus;

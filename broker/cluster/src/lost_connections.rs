@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::router::ShardIndex;
 use meridian_core::session::Registry;
 use meridian_core::shards::{CommandRefusal, Question, Respondent, Shard, Shards};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::agreed::Agreed;
 use meridian_core::peers::received_within;
 use meridian_core::shards::{Shard, store_suppressed_fixes};
@@ -242,7 +242,7 @@ async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> Ta
         let wanted = wanted(shard.index.at() + 1, &shard.name);
         give_up(placer, &shard.group, wanted)
     });
-    futures::future::join_all(meta.into_iter().chain(shards)).await;
+    join_all(meta.into_iter().chain(shards)).await;
 }
 
 fn give_up<'a>(

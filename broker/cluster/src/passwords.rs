@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::join_all;
 use meridian_auth::{SharedPassword, VerifiedPasswords};
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use prost::Message as _;

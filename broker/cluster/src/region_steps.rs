@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meridian_base::runtime::join_all;
 use meridian_core::peers::received_within;
 use meridian_core::shards::{CommandRefusal, Shard, Shards};
 use meridian_proto::NodeId;
@@ -48,7 +49,7 @@ pub(super) async fn standings(
             (id, Some(standing.unwrap_or_default()))
         }
     });
-    futures::future::join_all(asked).await.into_iter().collect()
+    join_all(asked).await.into_iter().collect()
 }
 
 /// Copies the region's data from `source`, from the position that the import has reached.

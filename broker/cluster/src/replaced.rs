@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::join_all;
+use meridian_base::runtime::join_all;
 use meridian_base::startup::{StartError, Startup};
 use meridian_base::{runtime, small_file};
 use meridian_core::call::call_address;

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::{join, join_all};
-use meridian_base::runtime;
+use futures::future::join;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;

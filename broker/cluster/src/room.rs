@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::agreed::LogVersion;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;

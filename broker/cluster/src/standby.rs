@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::call::ReadIndexCall;
 use meridian_core::peers::received_within;
 use meridian_core::shards::{CommandRefusal, Shard};

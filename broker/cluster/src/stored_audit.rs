@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::join;
 use meridian_auth::{RecordOwner, Scope};
 use meridian_base::audit::{AuditList, Entry};
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_shard::facts;
 use serde::{Deserialize, Serialize};
 

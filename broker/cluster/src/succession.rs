@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use meridian_base::problems::Problems;
+use meridian_base::runtime::join_all;
 use meridian_base::{runtime, small_file};
 use meridian_core::call::{CallError, call_address};
 use tokio::sync::{oneshot, watch};

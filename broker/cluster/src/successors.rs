@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::peers::received_within;
 use meridian_proto::NodeId;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::join_all;
+use meridian_base::runtime::join_all;
 use meridian_core::call::{CallError, call_address};
 use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, StoppedGroup, Transport};

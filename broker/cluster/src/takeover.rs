@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use meridian_base::runtime::join_all;
 use meridian_base::{runtime, small_file};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::call::CallError;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -115,7 +115,7 @@ async fn compare_within(
         let taken = fingerprint_of(groups, *node, (group, index), read_timeout).await;
         (*node, taken)
     });
-    let replicas = futures::future::join_all(taken).await.into_iter().collect();
+    let replicas = join_all(taken).await.into_iter().collect();
     let comparison = ReplicaComparison { index, replicas };
     let result = match (comparison.all_equal(), comparison.diverged().is_empty()) {
         (true, _) => "equal",

@@ -15,9 +15,9 @@ use prost::Message as _;
 use serde_json::Value;
 
 /// A request to another node. The node that asks and the node that answers both use this pairing.
-pub trait Call: Sized {
+pub trait Call: Sized + Send {
     /// The reply if the node has carried out the request.
-    type Reply;
+    type Reply: Send;
 
     fn into_request(self) -> request::Body;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian_auth::Scope;
 use meridian_base::operation_error::{OperationError, OperationErrorKind};
-use meridian_base::runtime;
+use meridian_base::runtime::{self, try_join_all};
 use meridian_core::shards::Shard;
 use meridian_geo_engine::Located;
 use meridian_node::node::Node;
@@ -102,7 +102,7 @@ pub async fn linearizable(
             let read = meridian_cluster::read_position(&node.cluster.groups, shard, key).await;
             read.map(|read| (shard, read))
         });
-        let reads = futures::future::try_join_all(reads).await;
+        let reads = try_join_all(reads).await;
         let reads = reads.map_err(|reason| UnconfirmedPosition { reason })?;
         // One shard answered before the device came, and the other one after it had gone.
         let last = reads

@@ -8,9 +8,8 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use meridian_auth::VisibleRegions;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, try_join_all};
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
@@ -89,7 +88,7 @@ pub(crate) async fn ask_all<'a, Q: ShardQuery>(
 }
 
 /// [`read_each`] for all shards, as far as the rule for [gaps](crate::gaps) needs them.
-pub(crate) async fn read_all<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
+pub(crate) async fn read_all<'a, T: Send, F: Future<Output = Result<T, QueryFailure>> + Send>(
     node: &'a Node,
     read: impl Fn(&'a Shard) -> F,
 ) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {
@@ -98,7 +97,7 @@ pub(crate) async fn read_all<'a, T, F: Future<Output = Result<T, QueryFailure>>>
 
 /// Calls `read` for each shard: for one replica of this node after the other, and then for all
 /// other shards at once. The results are in the order of the shard map.
-pub(crate) async fn read_each<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
+pub(crate) async fn read_each<'a, T: Send, F: Future<Output = Result<T, QueryFailure>> + Send>(
     shards: Vec<&'a Shard>,
     read: impl Fn(&'a Shard) -> F,
 ) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {

@@ -36,6 +36,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use end_session::end_session;
 use meridian_base::reload::ReloadOutcome;
+use meridian_base::runtime::join_all;
 use meridian_cluster::RaftReport;
 use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::reason::ReasonCode;
@@ -119,7 +120,7 @@ pub(crate) async fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
     let remote = api.node.shards.iter().filter(|shard| !shard.has_replica());
     let reporter = &api.node.cluster.placer.reporter;
     let refreshed: Vec<_> = remote.map(|shard| reporter.refresh(shard)).collect();
-    futures::future::join_all(refreshed).await;
+    join_all(refreshed).await;
     let replication = if api.node.cluster.is_alone() {
         1
     } else {

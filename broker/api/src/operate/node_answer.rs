@@ -1,7 +1,7 @@
 //! The status of each node: its own report, and the facts that the called node knows about it.
 
 use meridian_base::problems::Remedy;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_cluster::copies::Copies;
 use meridian_cluster::{GroupReport, NodeReport, ask_status, own_report};
 use meridian_node::node::Node;
@@ -109,7 +109,7 @@ pub(super) async fn statuses(node: &Node) -> Vec<NodeAnswer> {
         let status = ask_status(&node.cluster, *id, ANSWER_TIMEOUT).await;
         describe(node, *id, status)
     });
-    nodes.extend(futures::future::join_all(asked).await);
+    nodes.extend(join_all(asked).await);
     nodes
 }
 

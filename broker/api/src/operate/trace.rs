@@ -17,7 +17,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
 use meridian_auth::Scope;
 use meridian_base::client_trace::format_time;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_gateways::http::HttpProblem;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -261,7 +261,7 @@ impl TraceReader {
             let call = peers.call(*id, request_of(*id), ANSWER_TIMEOUT);
             async move { (*id, call.await.ok()) }
         });
-        let mut answers = futures::future::join_all(asked).await;
+        let mut answers = join_all(asked).await;
         answers.push((node.id, own.ok()));
         answers
             .into_iter()

@@ -8,8 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
 use meridian_raft::{Storage, last_applied};

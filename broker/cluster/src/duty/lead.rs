@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, try_join_all};
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::{MetaReply, MetaState, log, replacing};
 
@@ -102,7 +102,7 @@ impl Lead {
         for entry in entries {
             changes.push(self.meta.change_in_term(entry, Some(self.term)));
         }
-        futures::future::try_join_all(changes).await?;
+        try_join_all(changes).await?;
         Ok(())
     }
 }

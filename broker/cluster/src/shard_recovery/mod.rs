@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use error::ShardRecoveryError;
+use meridian_base::runtime::join_all;
 use meridian_core::agreed::LogVersion;
 use meridian_core::call::CallError;
 use meridian_core::shards::StateSource;
@@ -142,7 +143,7 @@ impl ShardRecovery<'_> {
         for node in &nodes {
             asked.push(self.ask(*node, step.clone(), None, timeout));
         }
-        let offers = futures::future::join_all(asked).await;
+        let offers = join_all(asked).await;
         for (node, offer) in nodes.into_iter().zip(offers) {
             survey.add(node, offer?);
         }

@@ -14,8 +14,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 pub use error::TableError;
-use futures::future::try_join_all;
 use meridian_auth::{ClusterAccounts, Scope};
+use meridian_base::runtime::try_join_all;
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::MetaState;
 use parking_lot::MutexGuard;

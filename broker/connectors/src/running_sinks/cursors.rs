@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{Shard, Shards};
 use meridian_shard::log;
@@ -92,7 +92,7 @@ impl SinkCursors {
     pub(crate) async fn stop(&self) {
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
-        for ended in futures::future::join_all(tasks).await {
+        for ended in join_all(tasks).await {
             if let Err(error) = ended {
                 tracing::error!(%error, "The task that logs the cursors of sinks failed");
             }

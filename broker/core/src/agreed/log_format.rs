@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use meridian_base::runtime::join_all;
 use meridian_proto::NodeId;
 use meridian_raft::{NEWEST_VERSION, RequestError, Storage, Transport};
 use meridian_shard::MetaState;
@@ -71,7 +72,7 @@ impl LogFormat {
             return false;
         }
         let announcements = others.iter().map(|member| self.announce(*member, number));
-        let are_ready = futures::future::join_all(announcements).await;
+        let are_ready = join_all(announcements).await;
         if !are_ready.into_iter().all(|is_ready| is_ready) {
             return false;
         }

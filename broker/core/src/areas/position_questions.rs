@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_geo_engine::{Area, Circle, Coordinate, Residence, device_name};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1::{self, topic_sighting};

@@ -7,7 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, select_all};
+use futures::future::{BoxFuture, select_all};
+use meridian_base::runtime::join_all;
 use meridian_geo_engine::Area;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1::{TopicSighting, topic_sighting::Residence};

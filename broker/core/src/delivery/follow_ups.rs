@@ -17,11 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::join_all;
 use meridian_access::Access;
 use meridian_auth::Authenticator;
 use meridian_base::clock::Clocks;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_proto::cluster::v1;
 use meridian_shard::{MetaState, SessionEpoch, ShardState, log};
 use parking_lot::Mutex;
@@ -166,9 +165,9 @@ pub async fn run(
 ///
 /// Nothing may delete the id of a will between the moment at which a follow-up reads that will and
 /// its publication. So the follow-ups that concern all clients come afterwards.
-async fn perform_batch<F: Future<Output = ()>>(
+async fn perform_batch<F: Future<Output = ()> + Send>(
     batch: Vec<FollowUp>,
-    perform: impl Fn(FollowUp) -> F,
+    perform: impl Fn(FollowUp) -> F + Sync,
 ) {
     let mut of_clients: Vec<Vec<FollowUp>> = Vec::new();
     let mut of_all = Vec::new();

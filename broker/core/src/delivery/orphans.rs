@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_mqtt::packet::QoS;
 use meridian_shard::{DropReason, EventRef, log};
 use tokio::sync::oneshot;

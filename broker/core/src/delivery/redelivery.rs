@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
-use meridian_base::runtime;
+use futures::future::BoxFuture;
+use meridian_base::runtime::{self, join_all};
 use meridian_shard::{Reply, log};
 use tokio::sync::{mpsc, watch};
 

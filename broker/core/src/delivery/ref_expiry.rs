@@ -9,8 +9,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_shard::{EventRef, Offset, Reply, log, message_bytes};
 
 use super::backlog_budget::COPY_OVERHEAD_BYTES;

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use meridian_base::runtime::try_join_all;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::history::day_of_section;

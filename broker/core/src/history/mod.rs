@@ -19,7 +19,7 @@ mod retention;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_shard::history::{HistoryReader, ShardRows};
 use meridian_shard::{MetaState, log};
 use parking_lot::Mutex;
@@ -139,7 +139,7 @@ impl HistoryKeeper {
             for other in &replicas {
                 caught_up.push(other.catch_up(CATCH_UP_TIMEOUT));
             }
-            if futures::future::join_all(caught_up).await.contains(&false) {
+            if join_all(caught_up).await.contains(&false) {
                 return None;
             }
         }

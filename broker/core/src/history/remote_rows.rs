@@ -10,8 +10,7 @@ use std::ops::Range;
 use std::sync::mpsc;
 
 use bytes::Bytes;
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_proto::cluster::v1::{HistoryKeys, HistoryPage, HistoryRowsQuery};
 use meridian_shard::{RowKeys, Rows};
 use tokio::runtime::Handle;

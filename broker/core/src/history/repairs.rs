@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_shard::history::RepairOutcome;
 use meridian_shard::{FencesByTime, Reply, log};
 
@@ -136,7 +136,7 @@ async fn repair(
     let proposals = outcomes
         .into_iter()
         .map(|(due, outcome)| async move { (!propose(shard, outcome).await).then_some(due) });
-    let changed = futures::future::join_all(proposals).await;
+    let changed = join_all(proposals).await;
     changed.into_iter().flatten().collect()
 }
 

@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 use meridian_shard::{ShardState, log};

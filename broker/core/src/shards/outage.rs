@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 

@@ -16,9 +16,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use meridian_base::memory::Memory;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;

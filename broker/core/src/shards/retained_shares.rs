@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use meridian_auth::{ClusterAccounts, Tenant};
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 use parking_lot::Mutex;

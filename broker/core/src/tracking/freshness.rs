@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use tokio::sync::watch;
 
 use super::Tracking;

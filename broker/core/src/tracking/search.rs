@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_cluster::table::TableError;
 use meridian_core::command_receipts::{CommandDelivery, CommandReceipt};
 use meridian_geo_engine::device_name;
@@ -59,7 +59,7 @@ pub(crate) async fn record_receipts(node: Arc<Node>) {
             for of_device in part {
                 writes.push(record_in_order(&node, of_device));
             }
-            futures::future::join_all(writes).await;
+            join_all(writes).await;
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meridian_base::runtime::join_all;
 use meridian_core::delivery::Dispatch;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_geo_engine::Fix;
@@ -41,7 +42,7 @@ pub(super) async fn read(
             reads.push(read_shard(node, shard, own));
         }
     }
-    let found = futures::future::join_all(reads).await;
+    let found = join_all(reads).await;
     found.into_iter().flatten().collect()
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_auth::{RecordOwner, Scope};
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_cluster::ClientsCall;
 use meridian_cluster::duty::Lead;
 use meridian_cluster::table::{RoomLimit, TableRecord, delete_entry, key_of};
@@ -225,7 +225,7 @@ pub(super) async fn connected(node: &Node, lead: &Lead) -> BTreeSet<String> {
     for (of, listeners) in reports {
         confirmations.push(confirm(node, lead, of, listeners));
     }
-    let confirmed = futures::future::join_all(confirmations).await;
+    let confirmed = join_all(confirmations).await;
     confirmed.into_iter().flatten().collect()
 }
 

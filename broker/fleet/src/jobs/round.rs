@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_cluster::table::{Records, put_entry};
 use meridian_core::delivery::queued_subscribers;
 use meridian_core::router::{ShardIndex, topic};
@@ -43,7 +43,7 @@ pub(super) async fn lagging_shards(
     for shard in &shards {
         waits.push(node.shards.catch_up_patiently(shard, timeout));
     }
-    let caught_up = futures::future::join_all(waits).await;
+    let caught_up = join_all(waits).await;
     let shards = shards.into_iter().zip(caught_up);
     let lagging = shards.filter_map(|(shard, has_caught_up)| (!has_caught_up).then_some(shard));
     lagging.collect()

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use meridian_auth::{Scope, VisibleRegions};
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime::try_join_all;
 use meridian_cluster::duty::{Lead, LeadError};
 use meridian_cluster::table::{Records, delete_entry, key_of, put_entry};
 use meridian_core::command_receipts::JOB_ID_MARK;
@@ -201,7 +202,7 @@ impl<'a> JobTurn<'a> {
                 Body::Release(log::Release { once: Some(id) }),
             ));
         }
-        let released = futures::future::try_join_all(releases).await;
+        let released = try_join_all(releases).await;
         released.map(drop).map_err(|source| JobTurnError::Refused {
             shard: shard.name.to_string(),
             source,

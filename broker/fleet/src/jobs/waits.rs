@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 
 use meridian_auth::Scope;
+use meridian_base::runtime::join_all;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
@@ -42,7 +43,7 @@ pub(super) async fn reasons(
         connected.extend(connection_times(node, own_listeners(node, &query)));
         let others = node.broker.dispatch.peers.others();
         let asked = Vec::from_iter(others.iter().map(|other| ask(node, *other, &query)));
-        connected.extend(futures::future::join_all(asked).await.into_iter().flatten());
+        connected.extend(join_all(asked).await.into_iter().flatten());
     }
     let conditions = JobConditions::read(node, job, keys, states).await;
     let reason = |key: &String| match connected.get(key).copied() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use meridian_auth::Scope;
+use meridian_base::runtime::join_all;
 use meridian_core::agreed::LogVersion;
 use meridian_node::node::Node;
 
@@ -100,5 +101,5 @@ pub async fn test_rule(
         let sent = transport.send(node, rule, &test).await;
         TestMessage::new(scope, test.recipient, sent.err())
     });
-    futures::future::join_all(sends).await
+    join_all(sends).await
 }

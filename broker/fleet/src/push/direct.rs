@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime::join_all;
 use meridian_cluster::table::TableError;
 use meridian_node::node::Node;
 use serde_json::Value;
@@ -78,7 +79,7 @@ impl UserBrowsers {
         if !browsers.iter().any(is_subscribed) {
             return Err(BrowserError::NoBrowser);
         }
-        let results = futures::future::join_all(sends).await.into_iter();
+        let results = join_all(sends).await.into_iter();
         // One browser suffices, so the result with the best prospect counts.
         let best = results.min_by_key(|result| match result {
             Ok(()) => 0,

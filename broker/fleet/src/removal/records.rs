@@ -7,8 +7,9 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::BoxFuture;
 use meridian_auth::{RecordOwner, Scope, Tenant};
+use meridian_base::runtime::try_join_all;
 use meridian_cluster::table::TableRecord;
 use meridian_core::agreed::LogVersion;
 use meridian_node::node::Node;

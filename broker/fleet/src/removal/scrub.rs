@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, try_join_all};
 use meridian_cluster::duty::{Duty, Lead};
 use meridian_cluster::table::TableError;
 use meridian_node::node::Node;

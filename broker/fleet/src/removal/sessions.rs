@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use meridian_base::runtime::try_join_all;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1::SessionHeading;

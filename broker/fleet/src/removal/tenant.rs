@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use futures::future::try_join_all;
 use meridian_auth::{Scope, Tenant, VisibleRegions};
+use meridian_base::runtime::try_join_all;
 use meridian_core::router::topic;
 use meridian_core::tenants::has_topic;
 use meridian_mqtt::topic::TopicFilter;

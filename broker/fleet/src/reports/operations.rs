@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_auth::Scope;
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime::join_all;
 use meridian_core::agreed::LogVersion;
 use meridian_node::node::Node;
 
@@ -66,5 +67,5 @@ pub async fn test_schedule(
         let sent = send(channels, saved.tenant(), mail, to).await;
         TestMessage::new(scope, RuleRecipient::by_mail(to), sent.err())
     });
-    futures::future::join_all(sends).await
+    join_all(sends).await
 }

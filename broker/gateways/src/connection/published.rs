@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::Either;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::broker::Broker;
 use meridian_core::router::{ShardIndex, ShardMap};
 use meridian_mqtt::topic::TopicName;
@@ -87,6 +87,6 @@ impl PendingShards {
                 }
             })
             .collect();
-        futures::future::join_all(caught_up).await;
+        join_all(caught_up).await;
     }
 }

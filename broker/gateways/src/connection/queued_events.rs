@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::broker::Broker;
 use meridian_core::shards::Shards;
 use meridian_shard::{EventRef, Offset, log};
@@ -139,9 +139,5 @@ async fn read_all(shards: &Shards, wanted: BTreeMap<String, Vec<u64>>) -> Events
         let is_down = shards.named(&source).is_some_and(|shard| shard.is_down());
         is_down.then(|| (source, Vec::new()))
     });
-    futures::future::join_all(reads)
-        .await
-        .into_iter()
-        .flatten()
-        .collect()
+    join_all(reads).await.into_iter().flatten().collect()
 }

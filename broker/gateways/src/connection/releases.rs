@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::{ConnectionId, Mail, SessionHandle};
@@ -152,7 +152,7 @@ impl Search {
         for shard in &all {
             asked.push((self.broker.shards).held_ids(shard, &query, NEW_LEADER_TIMEOUT));
         }
-        let answers = futures::future::join_all(asked).await;
+        let answers = join_all(asked).await;
         let is_everywhere = answers.iter().all(Option::is_some);
         let mut holders = BTreeMap::new();
         for (shard, held) in all.iter().zip(answers) {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_geo_engine::Residence;
 use meridian_proto::NodeId;
@@ -130,7 +130,7 @@ impl ShardCensus {
         counts.extend(self.count(shards, &here, new_keys).await);
         let ask = |(source, wanted)| ask_source(source, wanted, new_keys);
         let asked: Vec<_> = by_source.into_iter().map(ask).collect();
-        let answers = futures::future::join_all(asked).await;
+        let answers = join_all(asked).await;
         counts.extend(answers.into_iter().flatten());
     }
 

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_geo_engine::key_prefix;
 use meridian_proto::cluster::v1;
 
