@@ -21,6 +21,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 pub use generation::generation_of;
 use meridian_proto::NodeId;
+use meridian_thread_safe::ThreadSafe;
 use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{ClientWriteError, InitializeError, LinearizableReadError, RaftError};
@@ -54,7 +55,7 @@ pub struct Group<S> {
 }
 
 /// A [`Group`] without the type of its state machine. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct AnyGroup {
     backend: GroupImplementation,
 }

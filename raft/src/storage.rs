@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
+use meridian_thread_safe::ThreadSafe;
 pub use open::StorageOptions;
 pub use ownership::GroupInit;
 use rocksdb::{Direction, FlushOptions, IteratorMode};
@@ -37,7 +38,7 @@ use crate::database::{COLUMNS, DIVERGED_KEY, Database, Family, OpenError};
 use crate::versions::Versions;
 
 /// The store of a node. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Storage {
     pub(crate) inner: Arc<Database>,
     pub(crate) queue: WriteQueue,

@@ -62,6 +62,7 @@ use meridian_fleet::reports::ReportTurns;
 use meridian_gateways::http::{HttpProblem, read_small_body};
 use meridian_gateways::listener::AllowedOrigins;
 use meridian_node::node::Node;
+use meridian_thread_safe::ThreadSafe;
 use metrics_exporter_prometheus::PrometheusHandle;
 pub use operate::answers;
 pub use operate::problems::{ClusterProblem, SinkCondition, find_problems};
@@ -73,6 +74,7 @@ use crate::access::guard;
 use crate::operate::health;
 
 /// State of the API's handlers.
+#[derive(ThreadSafe)]
 pub struct Api {
     /// The node.
     pub node: Arc<Node>,

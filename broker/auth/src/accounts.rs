@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -99,7 +100,7 @@ impl AccountTables {
 }
 
 /// See the module.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct ClusterAccounts {
     tables: RwLock<AccountTables>,
     has_tenants: AtomicBool,

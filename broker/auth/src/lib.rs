@@ -44,6 +44,7 @@ pub use http::{HttpAuth, HttpOptions};
 use meridian_access::OwnRules;
 use meridian_mqtt::packet::Version;
 use meridian_mqtt::text::Text;
+use meridian_thread_safe::ThreadSafe;
 pub use named_tokens::{NamedToken, TokenRecord};
 use parking_lot::RwLock;
 pub use roles::{Grant, Role, VisibleRegions};
@@ -131,7 +132,7 @@ impl ClientIdentity {
 }
 
 /// Decides which clients may connect.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, ThreadSafe)]
 pub struct Authenticator {
     /// Whether clients without a user name may connect.
     allow_anonymous: bool,

@@ -19,6 +19,7 @@ use meridian_raft::{ExportCheck, ExportRows, Restoration, background_work, in_pl
 use meridian_shard::META_GROUP;
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
+use meridian_thread_safe::ThreadSafe;
 use tokio::runtime::Handle;
 
 use crate::archive_error::{ArchiveDamage, ArchiveError, BackupChoiceError, CopyError};
@@ -63,6 +64,7 @@ impl fmt::Display for ArchiveLocation {
 }
 
 /// See the module.
+#[derive(ThreadSafe)]
 pub struct Archive {
     pub(crate) folder: Folder,
     pub(crate) cipher: Cipher,

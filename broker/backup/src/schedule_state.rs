@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meridian_base::runtime;
 use meridian_node::node::Node;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 
 use crate::archive::{Archive, ArchiveLocation};
@@ -42,6 +43,7 @@ impl ScheduleOptions {
 }
 
 /// The schedule of a running node.
+#[derive(ThreadSafe)]
 pub struct BackupSchedule {
     pub options: ScheduleOptions,
     pub(crate) paths: AuthPaths,

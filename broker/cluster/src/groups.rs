@@ -10,10 +10,12 @@ use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards, store_s
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, GroupStatus, Transport};
 use meridian_shard::{META_GROUP, MetaReply, log};
+use meridian_thread_safe::ThreadSafe;
 
 use super::meta_log::MetaLog;
 
 /// The replicas of the meta group and of the shards on this node.
+#[derive(ThreadSafe)]
 pub struct LocalGroups {
     /// Number of the node.
     pub id: NodeId,

@@ -24,6 +24,7 @@ use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
 use meridian_raft::{FlushTimes, Group, Space};
 use meridian_shard::log;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 
 use super::activity::ActivityMeter;
@@ -65,6 +66,7 @@ pub struct MemberOptions<'a> {
 }
 
 /// See the module.
+#[derive(ThreadSafe)]
 pub struct Member {
     /// Number of the node.
     pub id: NodeId,

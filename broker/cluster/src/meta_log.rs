@@ -22,6 +22,7 @@ use meridian_core::shards::{CommandRefusal, MetaMachine};
 use meridian_proto::NodeId;
 use meridian_raft::{Group, ProposeError, long_copy};
 use meridian_shard::{META_GROUP, MetaReply, MetaState, log, replacing, standby, still_replaces};
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{MutexGuard, watch};
@@ -44,6 +45,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(2);
 const TURNS: usize = 256;
 
 /// This node's replica of the meta group, and its way to the leader.
+#[derive(ThreadSafe)]
 pub struct MetaLog {
     pub(super) id: NodeId,
     state: Arc<Mutex<MetaState>>,

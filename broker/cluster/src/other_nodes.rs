@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use meridian_base::runtime::join_all;
 use meridian_core::peers::received_within;
 use meridian_proto::NodeId;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 
 use super::groups::LocalGroups;
@@ -21,6 +22,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The other members, as this node knows them.
+#[derive(ThreadSafe)]
 pub struct OtherNodes {
     pub(super) groups: Arc<LocalGroups>,
     /// Addresses of other nodes in the configuration.

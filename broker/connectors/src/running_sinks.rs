@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use cursors::SinkCursors;
 use event_log::ShardEvents;
+use meridian_base::runtime::join_all;
 use meridian_base::{runtime, small_file, telemetry};
 use meridian_config::{Config, SinkConfig, SinkKind};
 use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
@@ -37,6 +38,7 @@ use meridian_sinks::{
     AnySink, Cursors, DeadLetters, DestinationScope, Pipeline, PipelineOptions, ReplayError,
     ReplayRequest, ReplayStatus, SinkError, SinkState, SinkStatus,
 };
+use meridian_thread_safe::ThreadSafe;
 use page_rules::PageRuleSink;
 
 /// End of the names of folders with files that are not uploaded yet.
@@ -45,6 +47,7 @@ const SPOOL: &str = ".spool";
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// See the module.
+#[derive(ThreadSafe)]
 pub struct Sinks {
     node: Arc<Node>,
     pipelines: Vec<Pipeline>,
@@ -158,7 +161,7 @@ impl Sinks {
     /// Stops all sinks concurrently, and then logs their cursors. The shards must still accept
     /// commands.
     pub async fn stop(&self) {
-        futures::future::join_all(self.pipelines.iter().map(Pipeline::stop)).await;
+        join_all(self.pipelines.iter().map(Pipeline::stop)).await;
         // A batch may have been in progress when the sink was paused.
         let mut paused = self.status();
         paused.retain(|sink| sink.state == SinkState::Paused);

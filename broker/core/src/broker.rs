@@ -24,6 +24,7 @@ use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::NodeId;
 use meridian_shard::Reply;
+use meridian_thread_safe::ThreadSafe;
 
 use crate::areas::Areas;
 use crate::command_receipts::CommandReceipts;
@@ -46,6 +47,7 @@ use crate::tracking::{DeviceHome, Tracking};
 const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module.
+#[derive(ThreadSafe)]
 pub struct Broker {
     /// Number of the node.
     pub id: NodeId,

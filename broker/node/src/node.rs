@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use meridian_access::Access;
 use meridian_auth::{Authenticator, Scope};
-use meridian_base::runtime::{self, Tasks};
+use meridian_base::runtime::{self, Tasks, join_all};
 use meridian_cluster::copies::Copies;
 use meridian_cluster::duty::{self, Duty};
 use meridian_cluster::table::{Records, Table, TableRecord};
@@ -30,6 +30,7 @@ use meridian_core::vehicles::FleetDescriptions;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_shard::log;
+use meridian_thread_safe::ThreadSafe;
 use tokio::sync::watch;
 
 use crate::tenant_bill::TenantBill;
@@ -122,6 +123,7 @@ impl NodeOptions {
 }
 
 /// See the module.
+#[derive(ThreadSafe)]
 pub struct Node {
     /// Number of the node.
     pub id: NodeId,
@@ -224,8 +226,7 @@ impl Node {
         }
         // This node still leads the shards that have no other replica.
         let led = self.shards.iter();
-        futures::future::join_all(led.map(|it| store_suppressed_fixes(&self.shards, &it.name)))
-            .await;
+        join_all(led.map(|it| store_suppressed_fixes(&self.shards, &it.name))).await;
         // The connections have returned what the members of shared subscriptions did not
         // acknowledge. A member that is offline, or on another node, is to get it. These messages
         // get nearly all the time, because a store that is not closed in order loses nothing.
@@ -246,7 +247,7 @@ impl Node {
             storage.stop_waiting();
         }
         let shards: Vec<&Shard> = self.shards.iter().collect();
-        futures::future::join_all(shards.iter().map(|shard| shard.group.shutdown())).await;
+        join_all(shards.iter().map(|shard| shard.group.shutdown())).await;
         self.cluster.meta.group().shutdown().await;
         self.cluster.groups.transport.shutdown().await;
         self.tasks.abort();

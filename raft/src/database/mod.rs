@@ -42,6 +42,7 @@ pub(crate) use column_families::{
 use directory_lock::DirectoryLock;
 pub use error::OpenError;
 use log_tables::LogTables;
+use meridian_thread_safe::ThreadSafe;
 use open_count::OpenStore;
 pub use open_count::all_closed;
 use parking_lot::{Mutex, RwLock};
@@ -69,6 +70,7 @@ pub(crate) const WATERMARK: &str = "watermark";
 const LONG_WRITE_BYTES: usize = 4 << 20;
 
 /// An open RocksDB in a data directory.
+#[derive(ThreadSafe)]
 pub(crate) struct Database {
     pub(crate) db: DB,
     /// Set once the logs are in log files. A reader of the tables holds the lock while it reads.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_proto::raft::v1;
+use meridian_thread_safe::ThreadSafe;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 use tokio::sync::watch;
 
@@ -158,7 +159,7 @@ impl StateWrites {
 }
 
 /// Reads the state and the events of one group, from any thread.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct StateReader(ReadsFrom);
 
 #[derive(Clone)]

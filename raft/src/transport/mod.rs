@@ -39,6 +39,7 @@ pub(crate) use hello::NodeIdentity;
 pub use known_peers::PeerStatus;
 pub(crate) use link::{Lane, Link, PendingAnswer};
 use meridian_proto::NodeId;
+use meridian_thread_safe::ThreadSafe;
 pub use newcomer::ExpectedBy;
 use newcomer::JoinState;
 use parking_lot::{Mutex, RwLock};
@@ -91,7 +92,7 @@ pub(crate) struct TransportState {
 }
 
 /// The transport of a node. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Transport {
     shared: Arc<TransportState>,
 }

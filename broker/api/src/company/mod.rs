@@ -17,6 +17,7 @@ use std::time::Duration;
 use meridian_auth::Grant;
 use meridian_config::CompanyConfig;
 use meridian_node::node::Node;
+use meridian_thread_safe::ThreadSafe;
 
 use self::ldap::LdapSignIn;
 use self::oidc::OidcSignIn;
@@ -27,6 +28,7 @@ const NAME_BYTES_MAX: usize = 256;
 const LOGGED_CHARS_MAX: usize = 8000;
 
 /// The ways to sign in that the configuration has.
+#[derive(ThreadSafe)]
 pub struct CompanySignIn {
     pub(crate) oidc: Option<OidcSignIn>,
     pub(crate) ldap: Option<LdapSignIn>,

@@ -19,6 +19,7 @@ use identity::NamedClients;
 use meridian_base::reload::{self, FileStates};
 use meridian_mqtt::text::Text;
 use meridian_raft::pem_mistake;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -109,6 +110,7 @@ impl Validity {
 }
 
 /// One listener's TLS, by the current content of its files.
+#[derive(ThreadSafe)]
 pub struct ListenerTls {
     files: ListenerTlsFiles,
     file_states: FileStates,

@@ -12,6 +12,7 @@ use meridian_geo_engine::{FieldMap, StopRules};
 use meridian_proto::log::v1 as log;
 use meridian_shard::history::DEFAULT_RULES;
 use meridian_shard::{DeviceKeys, MetaState, facts};
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::RwLock;
 use prost::Message as _;
 use tokio::sync::watch;
@@ -235,7 +236,7 @@ fn read_input(input: log::Input, mistakes: &mut Vec<String>) -> Option<InputPatt
 }
 
 /// The settings of this node's file, and the settings in force.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct Agreed {
     own: SharedSettings,
     /// Fingerprint of `own`.

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use meridian_base::runtime;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_shard::{MetaState, Offset};
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::coop::consume_budget;
@@ -36,6 +37,7 @@ const SHARING_MAX: usize = 100;
 type ConnectedMembers = dyn Fn(&TopicFilter) -> Vec<Box<str>> + Send + Sync;
 
 /// The geo-subscriptions of a node.
+#[derive(ThreadSafe)]
 pub struct Areas {
     log: Arc<dyn PositionLog>,
     connected_members: Box<ConnectedMembers>,

@@ -10,6 +10,7 @@ use meridian_base::memory::Memory;
 use meridian_mqtt::packet::QoS;
 use meridian_proto::cluster::v1;
 use meridian_shard::DropReason;
+use meridian_thread_safe::ThreadSafe;
 
 use super::offline_queue::OfflineQueueLimit;
 use super::redelivery::RedeliveryQueue;
@@ -23,6 +24,7 @@ use crate::session::{
 use crate::spans;
 
 /// Delivers to the live subscribers of this node.
+#[derive(ThreadSafe)]
 pub struct Dispatch {
     /// Connections to the other nodes.
     pub peers: Peers,

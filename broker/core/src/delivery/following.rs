@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
-use meridian_base::runtime::{self, Tasks};
+use meridian_base::runtime::{self, Tasks, join_all};
 use meridian_proto::NodeId;
 use meridian_shard::{Offset, log};
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 pub use retained::RetainedScanQuestion;
 use source::FollowQuestion;
@@ -43,6 +43,7 @@ const SOURCE_TIMEOUT: Duration = Duration::from_millis(500);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// See the module.
+#[derive(ThreadSafe)]
 pub struct Following {
     node: NodeId,
     shards: Arc<Shards>,
@@ -157,7 +158,7 @@ impl Following {
             }
             shard.feed.want(selection);
         });
-        Box::pin(join_all(followed)).await;
+        join_all(followed).await;
     }
 
     /// Stops using the replica of `shard`. Subscribers go on from the end of its events. Returns

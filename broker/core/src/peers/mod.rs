@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice};
 use meridian_raft::{PeerStatus, Transport};
 use meridian_shard::log;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::RwLock;
 use prost::Message as _;
 
@@ -38,7 +38,7 @@ pub fn received_within(peer: &PeerStatus, limit: Duration) -> bool {
 }
 
 /// The other nodes. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct Peers {
     transport: Transport,
     others: Arc<RwLock<Arc<[NodeId]>>>,

@@ -9,6 +9,7 @@ use mailbox::MailboxState;
 pub use mailbox::{MailboxLimits, MailboxRefusal, TakenMail};
 use meridian_proto::NodeId;
 use meridian_shard::SessionEpoch;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 
 use super::backlog::Backlog;
@@ -33,7 +34,7 @@ pub struct SessionHome {
 }
 
 /// One session on this node, with its mailbox.
-#[derive(Debug)]
+#[derive(Debug, ThreadSafe)]
 pub struct SessionHandle {
     /// The client.
     pub client_id: Box<str>,

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
 use meridian_shard::{SessionEpoch, hash_of};
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
@@ -21,7 +22,7 @@ const PARTS: usize = 256;
 const TURNS_UNSWEPT_MAX: usize = 1024;
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, ThreadSafe)]
 pub struct Registry {
     sessions: Mutex<RegisteredSessions>,
     /// Serialises the CONNECTs of one client id: the latest one gets the session.

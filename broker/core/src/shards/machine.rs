@@ -13,6 +13,7 @@ use meridian_shard::{
     Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences, Reads,
     Rows, ShardState, Writes, log, take_only_fences,
 };
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
@@ -43,7 +44,7 @@ pub trait EffectSink: Send + Sync + 'static {
 }
 
 /// The state machine of one shard on this node. A clone is the machine for the next replica.
-#[derive(Clone)]
+#[derive(Clone, ThreadSafe)]
 pub struct ShardMachine {
     state: Arc<Mutex<ShardState>>,
     catalog: FenceCatalog,

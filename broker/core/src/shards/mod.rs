@@ -92,6 +92,7 @@ use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1;
 use meridian_raft::{Group, StateReader};
 use meridian_shard::{Admission, NodeRun, Offset, ShardState, log};
+use meridian_thread_safe::ThreadSafe;
 pub use open::{Core, OpenedShard, ShardContext};
 pub use outline::ShardOutline;
 pub use overload::run as run_overload_check;
@@ -138,6 +139,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One shard on this node.
+#[derive(ThreadSafe)]
 pub struct Shard {
     /// Its place in the shard map.
     pub index: ShardIndex,
@@ -311,6 +313,7 @@ impl Shard {
 }
 
 /// All shards of this node. A removed shard keeps its place, so that indexes stay valid.
+#[derive(ThreadSafe)]
 pub struct Shards {
     /// Maps topics to shards.
     pub current_map: Arc<CurrentMap>,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -19,7 +20,7 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(5);
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// The reports on one shard.
-#[derive(Default)]
+#[derive(Default, ThreadSafe)]
 pub struct Remote {
     report: watch::Sender<Option<Arc<v1::ShardReport>>>,
     leader: watch::Sender<Option<NodeId>>,

@@ -47,6 +47,7 @@ pub use home::DeviceHome;
 use meridian_proto::NodeId;
 use meridian_raft::Transport;
 use meridian_shard::MetaState;
+use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 pub use parts::{LargeMessages, may_need_parts};
 pub use places::DevicePlaces;
@@ -63,6 +64,7 @@ use crate::geo::GeoInputs;
 use crate::shards::{Redirects, Shards};
 
 /// Accepts the fixes of devices; see the module.
+#[derive(ThreadSafe)]
 pub struct Tracking {
     /// Number of this node.
     pub id: NodeId,

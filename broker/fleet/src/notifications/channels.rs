@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_auth::VisibleRegions;
 use meridian_cluster::table::TableError;
 use meridian_node::node::Node;
+use meridian_thread_safe::ThreadSafe;
 use serde_json::{Value, json};
 
 use super::mail::{MailError, OutgoingMail};
@@ -59,7 +60,7 @@ impl ChannelError {
 }
 
 /// The channels of the configuration, ready to send. The default has only the channel `page`.
-#[derive(Default)]
+#[derive(Default, ThreadSafe)]
 pub struct Channels {
     pub options: Arc<NotificationOptions>,
     pub tests: TestRates,

@@ -36,6 +36,7 @@ use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use meridian_core::broker::Broker;
 use meridian_core::geo::DeviceRegions;
+use meridian_thread_safe::ThreadSafe;
 use publisher::IngestPublisher;
 
 /// How soon a client should send a message again that the broker could not take.
@@ -49,6 +50,7 @@ pub struct IngestOptions {
 }
 
 /// Serves the connections of the listener.
+#[derive(ThreadSafe)]
 pub struct Ingest {
     router: Router,
     http: auto::Builder<TokioExecutor>,
