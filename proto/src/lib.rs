@@ -1,8 +1,8 @@
 //! Schemas: positions, alerts and events, log entries, messages between nodes. No logic. And
 //! [`NodeId`], the type of the node numbers in them, which all crates can use.
 //!
-//! Generated from `proto/schema/`, which documents every message and field. Depends on no other
-//! crate of this workspace, so that all of them can depend on it.
+//! `scripts/generate-proto` writes the code from `proto/schema/`, which documents every message and
+//! field. Depends on no other crate of this workspace, so that all of them can depend on it.
 #![forbid(unsafe_code)]
 #![allow(
     missing_docs,
@@ -17,14 +17,14 @@ pub use node_id::NodeId;
 
 /// Positions and alerts, as devices send them and as consumers read them.
 pub mod v1 {
-    include!(concat!(env!("OUT_DIR"), "/meridian.v1.rs"));
+    include!("../generated/meridian.v1.rs");
 }
 
 /// The format in which a sink sends events to a receiver outside the cluster.
 pub mod sink {
     /// Version 1 of the messages.
     pub mod v1 {
-        include!(concat!(env!("OUT_DIR"), "/meridian.sink.v1.rs"));
+        include!("../generated/meridian.sink.v1.rs");
     }
 }
 
@@ -32,7 +32,7 @@ pub mod sink {
 pub mod log {
     /// Version 1 of the formats.
     pub mod v1 {
-        include!(concat!(env!("OUT_DIR"), "/meridian.log.v1.rs"));
+        include!("../generated/meridian.log.v1.rs");
     }
 }
 
@@ -40,7 +40,7 @@ pub mod log {
 pub mod raft {
     /// Version 1 of the format.
     pub mod v1 {
-        include!(concat!(env!("OUT_DIR"), "/meridian.raft.v1.rs"));
+        include!("../generated/meridian.raft.v1.rs");
     }
 }
 
@@ -48,6 +48,6 @@ pub mod raft {
 pub mod cluster {
     /// Version 1 of the messages.
     pub mod v1 {
-        include!(concat!(env!("OUT_DIR"), "/meridian.cluster.v1.rs"));
+        include!("../generated/meridian.cluster.v1.rs");
     }
 }

@@ -19,7 +19,7 @@ mod sink;
     reason = "generated; the schema documents it"
 )]
 pub mod service {
-    tonic::include_proto!("meridian.sink.v1");
+    include!("../../../proto/generated/service/meridian.sink.v1.rs");
 }
 
 pub use options::GrpcOptions;

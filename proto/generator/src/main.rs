@@ -1,6 +1,19 @@
-//! Compiles the schemas. `protox` is a protobuf compiler in Rust, so `protoc` is not needed.
+//! Writes the Rust code of the schemas into the folder that its argument names.
+//! `scripts/generate-proto` runs it in the folder `proto`.
+//!
+//! `protox` is a protobuf compiler in Rust, so `protoc` is not needed.
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+use std::error::Error;
+use std::path::{Path, PathBuf};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let folder = std::env::args_os().nth(1).map(PathBuf::from);
+    let folder = folder.ok_or("no folder for the code was given: run scripts/generate-proto")?;
+    write_messages(&folder)?;
+    write_sink_service(&folder.join("service"))
+}
+
+fn write_messages(out_dir: &Path) -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
     for folder in std::fs::read_dir("schema/meridian")? {
         for file in std::fs::read_dir(folder?.path())? {
@@ -8,9 +21,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     files.sort();
-    println!("cargo:rerun-if-changed=schema");
     let descriptors = protox::compile(files, ["schema"])?;
     prost_build::Config::new()
+        .out_dir(out_dir)
         .bytes([".meridian"])
         // Maps are encoded in key order, so that equal states are equal bytes on every replica.
         .btree_map(["."])
@@ -31,6 +44,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".meridian.log.v1.MetaEntry.change_accounts")
         .boxed(".meridian.log.v1.MetaEntry.erase_former_fences")
         .boxed(".meridian.log.v1.ChangeHistory.archived")
+        .compile_fds(descriptors)?;
+    Ok(())
+}
+
+/// The client and the server of `meridian.sink.v1`, for the crate of the sinks.
+fn write_sink_service(out_dir: &Path) -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(["meridian/sink/sink.proto"], ["schema"])?;
+    tonic_prost_build::configure()
+        .out_dir(out_dir)
+        .build_transport(false)
+        .extern_path(".meridian", "::meridian_proto")
         .compile_fds(descriptors)?;
     Ok(())
 }
