@@ -7,6 +7,7 @@
 //! peer counts as dead after three seconds without a message, even if its sockets are open.
 
 mod bind;
+mod connect;
 pub(crate) mod frame;
 mod handler;
 pub(crate) mod hello;

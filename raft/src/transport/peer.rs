@@ -6,10 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::connect::connect;
 use super::frame::FrameReader;
 use super::hello::{self, HelloError, NodeIdentity};
 use super::link::{IDLE_TIMEOUT, Link, PeerStream};
@@ -169,7 +169,7 @@ pub(crate) async fn dial(
     once: bool,
 ) -> Result<(StreamReader, StreamWriter), HelloError> {
     let dialled = async {
-        let tcp = TcpStream::connect(addr).await?;
+        let tcp = connect(addr).await?;
         tcp.set_nodelay(true)?;
         let stream: Box<dyn PeerStream> = match tls {
             None => Box::new(tcp),
