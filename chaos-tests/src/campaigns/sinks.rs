@@ -15,7 +15,7 @@ use crate::destinations::{
 };
 use crate::events::{EventLog, EventVerdict, Kind, Logged, event_log, judge_events};
 use crate::fixes::{Fix, REGION};
-use crate::history::{End, Published};
+use crate::history::{End, Publication, Published};
 use crate::publisher::{Content, Publisher, Task};
 use crate::random::Random;
 use crate::reader::LiveReader;
@@ -164,7 +164,8 @@ impl Work {
         // For the last quarter of the time, a leader is down as well.
         let alone = away * 3 / 4;
         tokio::time::sleep(alone).await;
-        self.found.away.push((fault_start, Instant::now()));
+        let span = (fault_start, Instant::now());
+        self.found.away.push(span);
         let sink_states = blocking(|| sink_states(&self.cluster));
         let is_affected = destination
             .sinks()
@@ -177,6 +178,7 @@ impl Work {
             .fold(0.0, f64::max);
         self.found.other_lag_s = self.found.other_lag_s.max(behind_s);
 
+        self.wait_for_answers(span).await?;
         // The next leader takes over while the destination is away.
         let first = self.kill_leader().await?;
         let rest = away.saturating_sub(fault_start.elapsed());
@@ -213,6 +215,21 @@ impl Work {
             second + 1,
             mended.elapsed(),
         ))
+    }
+
+    /// Waits until the publications of `span` are answered. They would otherwise wait for the next
+    /// election, and that time would count as an effect of the destination.
+    async fn wait_for_answers(&self, (from, to): Span) -> Result<(), String> {
+        let is_open = |it: &Publication| (from..to).contains(&it.sent) && it.end.is_none();
+        let has_open = |of: &Publisher| of.so_far().publications.iter().any(is_open);
+        let deadline = Instant::now() + FINISH_MAX;
+        while self.publishers.iter().any(has_open) {
+            if Instant::now() > deadline {
+                return Err(format!("a publication has no answer after {FINISH_MAX:?}"));
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
     }
 
     async fn kill_leader(&mut self) -> Result<usize, String> {
