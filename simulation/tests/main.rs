@@ -6,6 +6,7 @@ mod defects;
 mod devices;
 mod erasures;
 mod fleet;
+mod isolation;
 mod jobs;
 mod leaders;
 mod lost_home;

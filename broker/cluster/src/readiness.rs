@@ -3,6 +3,7 @@
 //! Each client needs the meta group and the default shards. A region's shard without a majority
 //! lacks on all nodes alike, so it makes none of them unready.
 
+mod isolation;
 mod outages;
 
 use std::sync::Arc;
@@ -89,6 +90,7 @@ impl Readiness {
             let has_settings = || shard.leading.leads() && self.regions.has_settings(shard);
             !is_led(&status)
                 || shard.is_down()
+                || shard.is_isolated()
                 || !is_current
                 || status.leader == Some(self.groups.id) && !has_settings()
         };

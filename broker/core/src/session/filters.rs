@@ -1,6 +1,6 @@
 //! The topic filters that a session has subscribed to.
 
-use meridian_mqtt::topic::TopicFilter;
+use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
 
 /// The filters of a session, sorted. Most sessions have one, some have a thousand.
 #[derive(Debug, Default)]
@@ -47,6 +47,11 @@ impl Filters {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+/// Whether a filter may match the topics of positions and alerts, in any encoding.
+pub(super) fn may_match_geo(filter: &TopicFilter) -> bool {
+    filter.pattern().starts_with(PROTOBUF) || filter.overlaps(&TopicFilter::from_static("geo/#"))
 }
 
 impl IntoIterator for Filters {

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::backlog::Backlog;
 use super::connection_id::{ConnectionId, RefusedConnections};
-use super::filters::Filters;
+use super::filters::{Filters, may_match_geo};
 use crate::router::ShardIndex;
 
 /// Value of the atomic `sent_upto` if this node does not know how much of the queue was sent.
@@ -93,6 +93,12 @@ impl SessionHandle {
     #[must_use]
     pub fn is_persistent(&self) -> bool {
         self.queue_home().is_some()
+    }
+
+    /// Whether it is persistent, and subscribes to positions or alerts.
+    #[must_use]
+    pub fn is_consumer(&self) -> bool {
+        self.is_persistent() && self.filters.lock().iter().any(may_match_geo)
     }
 
     /// Whether the client publishes so seldom that its publishes may wait for a tick.

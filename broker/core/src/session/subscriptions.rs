@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use meridian_mqtt::packet::QoS;
-use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
+use meridian_mqtt::topic::TopicFilter;
 use meridian_mqtt::topic_tree::TopicTree;
 use meridian_raft::long_work;
 use meridian_shard::log;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
+use super::filters::may_match_geo;
 use super::handle::SessionHandle;
 use super::levels::SubscribedLevels;
 use super::route::{MessageSource, Route, RouteOptions};
@@ -477,10 +478,6 @@ fn by_group(mut shared: Vec<Arc<Route>>) -> Vec<Vec<Arc<Route>>> {
     }
     let groups = shared.chunk_by(|a, b| a.filter == b.filter);
     groups.map(<[_]>::to_vec).collect()
-}
-
-fn may_match_geo(filter: &TopicFilter) -> bool {
-    filter.pattern().starts_with(PROTOBUF) || filter.overlaps(&TopicFilter::from_static("geo/#"))
 }
 
 fn is_live_below_geo(route: &Route) -> bool {

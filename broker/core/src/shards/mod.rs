@@ -7,6 +7,7 @@
 //! - Commands wait for others to share an entry with: those of a fleet for `ticks`, and those of
 //!   clients that publish often for the shorter `rounds`. A leader also waits for late
 //!   `peer_batches`. `overload` reports full queues.
+//! - Clients stop waiting for the log while this node is in `isolation`.
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk, and
 //!   `given_up` has those that no longer stay for a home that is away.
@@ -30,6 +31,7 @@ mod given_up;
 mod held_ids;
 mod homes;
 mod intake;
+mod isolation;
 mod leader;
 mod load;
 mod machine;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::answers;
+use super::isolation::Isolation;
 use super::proposal::{CommandRefusal, ENTRY_TIMEOUT, PUBLISH_TIMEOUT, Waiter};
 use super::redirect::Redirects;
 
@@ -34,6 +35,7 @@ pub(crate) struct Unapplied {
     answered_end: AtomicU64,
     admission: Arc<Mutex<Admission>>,
     redirects: Redirects,
+    pub(super) isolation: Isolation,
 }
 
 struct WaitingCommands {
@@ -62,6 +64,7 @@ impl Unapplied {
             answered_end: AtomicU64::new(0),
             admission,
             redirects,
+            isolation: Isolation::default(),
         }
     }
 
@@ -206,6 +209,14 @@ impl Unapplied {
         !self.waiting.lock().waiters.is_empty()
     }
 
+    /// How long a publisher waits for a log that stands still.
+    pub(super) fn publish_timeout(&self) -> Duration {
+        match self.isolation.holds() {
+            true => Duration::ZERO,
+            false => PUBLISH_TIMEOUT,
+        }
+    }
+
     /// Tells publishers that have waited too long that the outcome is unknown. Their commands stay
     /// in flight.
     pub(super) fn give_up_on_publishers(&self) {
@@ -214,9 +225,8 @@ impl Unapplied {
         }
         let given_up: Vec<Waiter> = {
             let mut waiting = self.waiting.lock();
-            let now = runtime::now();
-            let is_late =
-                |since: &Instant| now.saturating_duration_since(*since) >= PUBLISH_TIMEOUT;
+            let (now, timeout) = (runtime::now(), self.publish_timeout());
+            let is_late = |since: &Instant| now.saturating_duration_since(*since) >= timeout;
             let give_up = |(_, waiter): &mut (Instant, Waiter)| {
                 let stays = match waiter {
                     Waiter::Publisher { device, .. } => device

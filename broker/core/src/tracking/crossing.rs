@@ -86,7 +86,10 @@ impl Tracking {
     ) -> Result<(), CommandRefusal> {
         let search = self.search(device).await;
         let last = LastFix::of(&search);
-        let moved = self.move_device(device, (to, region), search).await;
+        let moved = self.move_device(device, (to, region), search);
+        // Any node can continue a move that is left unfinished.
+        let moved = self.shards.get(to).unless_isolated(moved).await;
+        let moved = moved.unwrap_or(Err(CommandRefusal::Unavailable));
         let exists = moved.inspect_err(|error| {
             tracing::debug!(device, region, %error, "Could not bring a device into a region");
         })?;

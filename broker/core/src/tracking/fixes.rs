@@ -95,7 +95,8 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
                 Err(CommandRefusal::Unavailable | CommandRefusal::Moved) => {}
             }
             let waited = runtime::since(begun);
-            if waited.min(of.time_without_progress()) > RETRY_TIMEOUT || waited > COMMAND_TIMEOUT {
+            let is_stalled = waited.min(of.time_without_progress()) > RETRY_TIMEOUT;
+            if is_stalled || waited > COMMAND_TIMEOUT || of.is_isolated() {
                 break vec![Err(known); batch.len()];
             }
             runtime::sleep(RETRY_DELAY).await;
@@ -186,6 +187,7 @@ async fn attempt(
         biased;
         answer = ask(&tracking.transport, leader, shard, batch, is_regular) => answer?,
         () = shard.leader.changed() => return Err(CommandRefusal::Unknown),
+        () = shard.isolated() => return Err(CommandRefusal::Unknown),
     };
     // Fixes that this node acknowledges must be readable on this node.
     let _visible_or_late = shard.has_applied(applied_index, APPLY_TIMEOUT).await;

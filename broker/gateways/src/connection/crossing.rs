@@ -130,11 +130,12 @@ impl Crossing {
     }
 }
 
-/// Runs `work`, which waits for `shard`, unless its log stands still.
+/// Runs `work`, which waits for `shard`, unless its log stands still or this node is isolated.
 async fn unless_stalled(
     shard: &Shard,
     work: impl Future<Output = Result<(), CommandRefusal>>,
 ) -> Result<(), CommandRefusal> {
     let done = shard.timeout_without_progress(SLOW_COMMAND_TIMEOUT, work);
-    done.await.unwrap_or(Err(CommandRefusal::Unavailable))
+    let done = shard.unless_isolated(done).await.and_then(Result::ok);
+    done.unwrap_or(Err(CommandRefusal::Unavailable))
 }

@@ -251,13 +251,16 @@ async fn open_in_log(
     let begun = runtime::now();
     let mut drain_requests = 0;
     loop {
-        let place = Box::pin(broker.place_session(client_id, user)).await;
-        let place = place.map_err(|_| ReasonCode::ServerUnavailable)?;
-        let home = place.home;
+        let present_home = broker.shards.get(broker.shards.home_of(client_id));
+        let place = Box::pin(broker.place_session(client_id, user));
+        let place = present_home.unless_isolated(place).await;
+        let place = (place.and_then(Result::ok)).ok_or(ReasonCode::ServerUnavailable)?;
+        let (home, shard) = (place.home, broker.shards.get(place.home));
         open.pointer_epoch = place.pointer_epoch;
         publish_due_will(broker, client_id, home).await;
         let body = log::command::Body::OpenSession(open.clone());
-        match broker.shards.get(home).propose(body).await {
+        let reply = shard.unless_isolated(shard.propose(body)).await;
+        match reply.unwrap_or(Err(CommandRefusal::Unknown)) {
             Ok(Reply::Opened(opened)) => return Ok((home, *opened)),
             Ok(Reply::NotOwner) => return Err(ReasonCode::NotAuthorized),
             // The region of the session is just getting a shard of its own, or its pointer changed.

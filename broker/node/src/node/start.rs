@@ -190,6 +190,8 @@ impl Node {
         }
         node.run_beside(inboxes, verify_every, &stopped);
         node.spawn(Arc::clone(&cluster.readiness).watch_outages());
+        let registry = Arc::clone(&node.broker.registry);
+        node.spawn(Arc::clone(&cluster.readiness).watch_isolation(registry));
         cluster.allow_replica_tasks();
         node.wait_for_right_to_serve(asked, startup).await?;
         node.wait_until_served(startup).await?;

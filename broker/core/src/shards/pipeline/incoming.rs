@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_shard::{Admission, log};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::POLL_INTERVAL;
 use crate::shards::leader::Leader;
 use crate::shards::peer_batches::LATE_BATCH_TIMEOUT;
-use crate::shards::proposal::{CommandRefusal, FixesWait, PUBLISH_TIMEOUT, Proposal, Waiter};
+use crate::shards::proposal::{CommandRefusal, FixesWait, Proposal, Waiter};
 use crate::shards::queue::{QueueReceiver, Queued};
 use crate::shards::rounds::{ROUND_DELAY, Rounds};
 use crate::shards::ticks::{TickPhase, Ticks};
@@ -157,15 +157,15 @@ impl IncomingCommands {
         (commands, waiters, first_publish.map(|(arrived, _)| arrived))
     }
 
-    /// Tells publishers that have waited too long that nothing was done.
-    pub(super) fn refuse_publishers(&mut self, admission: &Mutex<Admission>) {
+    /// Tells publishers that have waited for longer than `timeout` that nothing was done.
+    pub(super) fn refuse_publishers(&mut self, timeout: Duration, admission: &Mutex<Admission>) {
         self.queue.fill(&mut self.proposals, QUEUE_MAX);
         let is_late = |proposal: &mut Queued<Box<Proposal>>| {
             let publishes = matches!(
                 proposal.waiter,
                 Waiter::Publisher { .. } | Waiter::Fixes { .. }
             );
-            publishes && runtime::since(proposal.arrived) > PUBLISH_TIMEOUT
+            publishes && runtime::since(proposal.arrived) > timeout
         };
         let mut devices = BTreeSet::new();
         for proposal in self.proposals.extract_if(.., is_late) {
@@ -270,6 +270,7 @@ mod tests {
     use super::*;
     use crate::session::ConnectionId;
     use crate::shards::fake_publisher::{publication, refusals, session};
+    use crate::shards::proposal::PUBLISH_TIMEOUT;
     use crate::shards::queue::queue;
 
     #[test]
@@ -312,7 +313,7 @@ mod tests {
             (now, publication(&other, 2, 3, false)),
         ]);
         let admission = Mutex::default();
-        incoming.refuse_publishers(&admission);
+        incoming.refuse_publishers(PUBLISH_TIMEOUT, &admission);
         assert_eq!(incoming.proposals.len(), 1, "the other connection's");
         assert_eq!(refusals(&slow, 1), (vec![1, 2], true));
         // A publish that the client sends before the connection ends.
@@ -387,7 +388,7 @@ mod tests {
         let now = runtime::now();
         let late = now.checked_sub(2 * PUBLISH_TIMEOUT).unwrap_or(now);
         let mut incoming = incoming(vec![(late, publication(&session, 1, 1, true))]);
-        incoming.refuse_publishers(&Mutex::default());
+        incoming.refuse_publishers(PUBLISH_TIMEOUT, &Mutex::default());
         assert_eq!(refusals(&session, 1), (vec![], true));
     }
 }

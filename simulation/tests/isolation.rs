@@ -1,0 +1,177 @@
+//! A node that is cut off from all others sends its waiting clients away, so that they try another.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use meridian_mqtt::packet::{Packet, PacketId, QoS};
+use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
+use meridian_simulation::layout::Layout;
+use meridian_simulation::search::on_all_cores;
+use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, Nanos, SECOND, Sim, SimRuntime};
+use parking_lot::Mutex;
+
+use crate::support::failovers::{call, wait};
+use crate::support::{WAIT_MAX, environment_with, seeds};
+
+const REGIONS: [&str; 2] = ["hel", "osl"];
+/// The node needs up to 3 s to notice, and the pipeline looks twice a second.
+const SENT_AWAY_WITHIN: Nanos = 3600 * MS;
+
+/// A client id, the topic of a message before the cut, and the topic of one after it.
+const PUBLISHERS: [(&str, &str, &str); 4] = [
+    ("plain", "depot/door", "depot/door"),
+    ("known", "gps/hel/known/position", "gps/hel/known/position"),
+    ("new", "depot/door", "gps/hel/new/position"),
+    ("rover", "gps/hel/rover/position", "gps/osl/rover/position"),
+];
+
+/// Publishes a fix, and returns whether it is acknowledged. If not, the connection has ended.
+async fn publish(environment: &Environment, client: &mut Client, topic: &str) -> bool {
+    let now = environment.cluster.sim.now();
+    let (ts, lat) = (EPOCH_MS + (now / MS) as i64, 50.0 + (now / MS) as f64 / 1e6);
+    let fix = format!(r#"{{"ts":{ts},"lat":{lat:.6},"lon":25}}"#);
+    let (qos, id) = (QoS::AtLeastOnce, PacketId::new(1));
+    client.send(&publish_packet(topic, &fix, qos, false, id, false));
+    match client.receive(now + 40 * SECOND).await {
+        Received::Packet(Packet::PubAck(ack)) if !ack.reason.is_error() => true,
+        Received::Packet(Packet::Disconnect(_)) | Received::Lost => false,
+        other => panic!("{topic}: {other:?}"),
+    }
+}
+
+async fn open(environment: Environment, node: u64, name: &str) -> Option<Client> {
+    let opened = Client::open(&environment, node, connect_packet(name, true, 0, None)).await;
+    opened.map(|(client, _)| client)
+}
+
+/// Cuts `node` off from all others for `length`. Returns the present time.
+fn cut(environment: &Environment, node: u64, length: Nanos) -> Nanos {
+    let (cluster, sim) = (&environment.cluster, &environment.cluster.sim);
+    for other in cluster.others(node) {
+        cluster.network.cut(node, other);
+        cluster.network.cut(other, node);
+    }
+    let (network, begun) = (Arc::clone(&cluster.network), sim.now());
+    sim.at(begun + length, move |_| network.restore_links());
+    begun
+}
+
+/// Cuts `node` off for `length`, while each publisher sends a message and one more client connects.
+/// Returns for each of them whether it was served, and how long it has waited.
+fn publish_during_cut(
+    environment: &Environment,
+    node: u64,
+    length: Nanos,
+) -> Vec<(&'static str, bool, Nanos)> {
+    let sim = &environment.cluster.sim;
+    let connected = PUBLISHERS.map(|(name, before, after)| {
+        let environment = environment.clone();
+        call(sim, CLIENTS, async move {
+            let mut client = open(environment.clone(), node, name).await.unwrap();
+            assert!(publish(&environment, &mut client, before).await, "{name}");
+            (name, client, after)
+        })
+    });
+    sim.run_until(sim.now() + SECOND + sim.seed * 67 * MS % SECOND, || false);
+    let begun = cut(environment, node, length);
+    let waits = connected.into_iter().map(|(name, mut client, topic)| {
+        let environment = environment.clone();
+        async move { (name, publish(&environment, &mut client, topic).await) }.boxed()
+    });
+    let late = open(environment.clone(), node, "late").map(|client| ("late", client.is_some()));
+    let results = Arc::new(Mutex::new(Vec::new()));
+    for wait in waits.chain([late.boxed()]) {
+        let (results, clock) = (Arc::clone(&results), Arc::clone(sim));
+        let note = move |(name, served)| results.lock().push((name, served, clock.now() - begun));
+        sim.spawn(CLIENTS, wait.map(note).boxed());
+    }
+    assert!(wait(sim, WAIT_MAX, || results.lock().len() > PUBLISHERS.len()));
+    results.lock().clone()
+}
+
+/// A client that was sent away often tries the same node first.
+fn assert_refused_at_once(environment: &Environment, node: u64, name: &'static str) {
+    let sim = &environment.cluster.sim;
+    let begun = sim.now();
+    assert!(call(sim, CLIENTS, open(environment.clone(), node, name)).is_none());
+    let waited_ms = (sim.now() - begun) / MS;
+    assert!(waited_ms < 100, "seed {}: {name}: {waited_ms} ms", sim.seed);
+}
+
+/// Runs `test` with one node of a full or a light cluster. The seeds take the nodes in turn.
+fn with_each_kind_of_node(test: fn(&Environment, u64)) {
+    on_all_cores(seeds("MERIDIAN_ISOLATION_SEEDS", 0..8, 0..400), |seed| {
+        let sim = Sim::new(seed);
+        let _guard = SimRuntime::enter(&sim);
+        let (layout, node) = match seed % 8 {
+            at @ 0..3 => (Layout::with_regions(&REGIONS), at + 1),
+            at => (Layout::with_shares(&REGIONS), at - 2),
+        };
+        test(&environment_with(&sim, layout), node);
+    });
+}
+
+#[test]
+fn a_node_that_is_cut_off_sends_away_each_client_that_waits_for_a_shard() {
+    with_each_kind_of_node(|environment, node| {
+        let (cluster, sim) = (&environment.cluster, &environment.cluster.sim);
+        let results = publish_during_cut(environment, node, 20 * SECOND);
+        let is_right = |(_, served, waited): &(_, bool, _)| !served && *waited < SENT_AWAY_WITHIN;
+        assert!(
+            results.iter().all(is_right),
+            "seed {}: {results:?}",
+            sim.seed
+        );
+        for (name, ..) in results {
+            assert_refused_at_once(environment, node, name);
+        }
+        let readiness = Arc::clone(&cluster.node(node).unwrap().cluster.readiness);
+        assert!(readiness.not_ready().is_some());
+        assert!(wait(sim, WAIT_MAX, || readiness.not_ready().is_none()));
+        assert!(call(sim, CLIENTS, open(environment.clone(), node, "later")).is_some());
+    });
+}
+
+/// Connects a subscriber. With an expiry of 0, the session is a clean one.
+fn subscribe(environment: &Environment, node: u64, name: &str, expiry_s: u32, to: &str) -> Client {
+    let (packet, filters) = (connect_packet(name, true, expiry_s, None), [to.to_owned()]);
+    let (sim, environment) = (&environment.cluster.sim, environment.clone());
+    call(sim, CLIENTS, async move {
+        let (mut client, _) = Client::open(&environment, node, packet).await.unwrap();
+        assert!(
+            client
+                .subscribe(&filters, QoS::AtLeastOnce, |_, _| {})
+                .await
+        );
+        client
+    })
+}
+
+#[test]
+fn of_the_subscribers_only_a_consumer_with_a_persistent_session_is_sent_away() {
+    with_each_kind_of_node(|environment, node| {
+        let sim = &environment.cluster.sim;
+        let consumer = subscribe(environment, node, "consumer", 3600, "geo/+/+/alert/#");
+        let live = subscribe(environment, node, "live", 0, "geo/+/+/alert/#");
+        let device = subscribe(environment, node, "device", 3600, "cmd/hel/device/#");
+        sim.run_until(sim.now() + SECOND, || false);
+        let begun = cut(environment, node, 20 * SECOND);
+        let is_lost = |mut client: Client, within: Nanos| {
+            let received = async move { client.receive(begun + within).await };
+            matches!(call(sim, CLIENTS, received), Received::Lost)
+        };
+        assert!(is_lost(consumer, SENT_AWAY_WITHIN), "seed {}", sim.seed);
+        assert_refused_at_once(environment, node, "consumer");
+        assert!(!is_lost(live, 15 * SECOND), "seed {}", sim.seed);
+        assert!(!is_lost(device, 15 * SECOND), "seed {}", sim.seed);
+    });
+}
+
+#[test]
+fn a_short_cut_sends_no_client_away() {
+    with_each_kind_of_node(|environment, node| {
+        let results = publish_during_cut(environment, node, SECOND);
+        let seed = environment.cluster.sim.seed;
+        assert!(results.iter().all(|it| it.1), "seed {seed}: {results:?}");
+    });
+}
