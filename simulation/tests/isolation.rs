@@ -25,13 +25,17 @@ const PUBLISHERS: [(&str, &str, &str); 4] = [
     ("rover", "gps/hel/rover/position", "gps/osl/rover/position"),
 ];
 
+/// A new position for the time `now`.
+fn fix_at(now: Nanos) -> String {
+    let (ts, lat) = (EPOCH_MS + (now / MS) as i64, 50.0 + (now / MS) as f64 / 1e6);
+    format!(r#"{{"ts":{ts},"lat":{lat:.6},"lon":25}}"#)
+}
+
 /// Publishes a fix, and returns whether it is acknowledged. If not, the connection has ended.
 async fn publish(environment: &Environment, client: &mut Client, topic: &str) -> bool {
     let now = environment.cluster.sim.now();
-    let (ts, lat) = (EPOCH_MS + (now / MS) as i64, 50.0 + (now / MS) as f64 / 1e6);
-    let fix = format!(r#"{{"ts":{ts},"lat":{lat:.6},"lon":25}}"#);
     let (qos, id) = (QoS::AtLeastOnce, PacketId::new(1));
-    client.send(&publish_packet(topic, &fix, qos, false, id, false));
+    client.send(&publish_packet(topic, &fix_at(now), qos, false, id, false));
     match client.receive(now + 40 * SECOND).await {
         Received::Packet(Packet::PubAck(ack)) if !ack.reason.is_error() => true,
         Received::Packet(Packet::Disconnect(_)) | Received::Lost => false,
@@ -173,5 +177,43 @@ fn a_short_cut_sends_no_client_away() {
         let results = publish_during_cut(environment, node, SECOND);
         let seed = environment.cluster.sim.seed;
         assert!(results.iter().all(|it| it.1), "seed {seed}: {results:?}");
+    });
+}
+
+/// Its publisher would not learn of a refusal, so the position waits for the network.
+#[test]
+fn a_position_with_qos_0_outlasts_a_short_isolation() {
+    with_each_kind_of_node(|environment, node| {
+        let (cluster, sim) = (&environment.cluster, &environment.cluster.sim);
+        let (topic, known) = ("gps/hel/known/position", environment.clone());
+        let mut device = call(sim, CLIENTS, async move {
+            let mut client = open(known.clone(), node, "known").await.unwrap();
+            assert!(publish(&known, &mut client, topic).await);
+            client
+        });
+        let other = cluster.others(node).next().unwrap();
+        let mut reader = subscribe(environment, other, "reader", 0, "geo/hel/known/position");
+        let begun = cut(environment, node, 4 * SECOND);
+        sim.run_until(begun + 3200 * MS, || false);
+        let (fix, ts) = (fix_at(sim.now()), EPOCH_MS + (sim.now() / MS) as i64);
+        device.send(&publish_packet(
+            topic,
+            &fix,
+            QoS::AtMostOnce,
+            false,
+            None,
+            false,
+        ));
+        let has_arrived = call(sim, CLIENTS, async move {
+            while let Received::Packet(packet) = reader.receive(begun + 15 * SECOND).await {
+                if let Packet::Publish(position) = packet
+                    && String::from_utf8_lossy(&position.payload).contains(&ts.to_string())
+                {
+                    return true;
+                }
+            }
+            false
+        });
+        assert!(has_arrived, "seed {}", sim.seed);
     });
 }

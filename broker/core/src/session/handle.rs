@@ -95,10 +95,10 @@ impl SessionHandle {
         self.queue_home().is_some()
     }
 
-    /// Whether it is persistent, and subscribes to positions or alerts.
+    /// Whether it subscribes to positions or alerts.
     #[must_use]
-    pub fn is_consumer(&self) -> bool {
-        self.is_persistent() && self.filters.lock().iter().any(may_match_geo)
+    pub fn subscribes_to_events(&self) -> bool {
+        self.filters.lock().iter().any(may_match_geo)
     }
 
     /// Whether the client publishes so seldom that its publishes may wait for a tick.

@@ -115,6 +115,11 @@ pub enum FixesWaiter {
 }
 
 impl FixesPublish {
+    /// Whether its sender learns the outcome.
+    pub(crate) fn is_answered(&self) -> bool {
+        matches!(self.waiter, FixesWaiter::Reply(_)) || self.publisher().is_some()
+    }
+
     pub fn send_result(self, result: Result<QuietZone, CommandRefusal>) {
         // The other parts of the message may take longer, and later fixes must not overtake these.
         if let (

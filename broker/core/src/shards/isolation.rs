@@ -26,10 +26,12 @@ impl Shard {
 
     /// Records whether this node hears no other node, and is no majority of this shard by itself.
     /// That does not count just after an overload, when full processors may be the cause.
-    pub fn note_silence(&self, is_silent: bool) {
+    /// Returns whether an isolation begins.
+    pub fn note_silence(&self, is_silent: bool) -> bool {
         let unapplied = &self.machine.unapplied;
         let holds = is_silent && unapplied.is_stalled();
-        (unapplied.isolation.0).send_if_modified(|known| std::mem::replace(known, holds) != holds);
+        let replace = |known: &mut bool| std::mem::replace(known, holds) != holds;
+        unapplied.isolation.0.send_if_modified(replace) && holds
     }
 
     /// Waits until this node is isolated.
@@ -41,6 +43,10 @@ impl Shard {
 
     /// Runs `work` until this node is isolated. Returns `None` then.
     pub async fn unless_isolated<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        // The commands of all attempts would pile up, and be applied when the network is back.
+        if self.is_isolated() {
+            return None;
+        }
         tokio::select! {
             biased;
             done = work => Some(done),

@@ -119,7 +119,7 @@ pub(crate) async fn run(
 fn refuse_if_stalled(unapplied: &Unapplied, incoming: &mut IncomingCommands) {
     if unapplied.is_stalled() {
         unapplied.give_up_on_publishers();
-        incoming.refuse_publishers(unapplied.publish_timeout(), unapplied.admission());
+        incoming.refuse_publishers(unapplied.isolation.holds(), unapplied.admission());
     }
 }
 

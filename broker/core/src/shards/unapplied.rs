@@ -209,14 +209,6 @@ impl Unapplied {
         !self.waiting.lock().waiters.is_empty()
     }
 
-    /// How long a publisher waits for a log that stands still.
-    pub(super) fn publish_timeout(&self) -> Duration {
-        match self.isolation.holds() {
-            true => Duration::ZERO,
-            false => PUBLISH_TIMEOUT,
-        }
-    }
-
     /// Tells publishers that have waited too long that the outcome is unknown. Their commands stay
     /// in flight.
     pub(super) fn give_up_on_publishers(&self) {
@@ -225,8 +217,10 @@ impl Unapplied {
         }
         let given_up: Vec<Waiter> = {
             let mut waiting = self.waiting.lock();
-            let (now, timeout) = (runtime::now(), self.publish_timeout());
-            let is_late = |since: &Instant| now.saturating_duration_since(*since) >= timeout;
+            let (now, is_isolated) = (runtime::now(), self.isolation.holds());
+            let is_late = |since: &Instant| {
+                is_isolated || now.saturating_duration_since(*since) >= PUBLISH_TIMEOUT
+            };
             let give_up = |(_, waiter): &mut (Instant, Waiter)| {
                 let stays = match waiter {
                     Waiter::Publisher { device, .. } => device

@@ -94,9 +94,15 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
                 }
                 Err(CommandRefusal::Unavailable | CommandRefusal::Moved) => {}
             }
+            // The other publishes go on waiting, because their senders would not send them again.
+            if of.is_isolated() {
+                for publish in batch.extract_if(.., |publish| publish.is_answered()) {
+                    publish.element.send_result(Err(known));
+                }
+            }
             let waited = runtime::since(begun);
             let is_stalled = waited.min(of.time_without_progress()) > RETRY_TIMEOUT;
-            if is_stalled || waited > COMMAND_TIMEOUT || of.is_isolated() {
+            if is_stalled || waited > COMMAND_TIMEOUT {
                 break vec![Err(known); batch.len()];
             }
             runtime::sleep(RETRY_DELAY).await;
@@ -154,6 +160,9 @@ async fn attempt(
     is_regular: bool,
     known: CommandRefusal,
 ) -> Result<Vec<Result<QuietZone, CommandRefusal>>, CommandRefusal> {
+    if shard.is_isolated() && !batch.is_empty() {
+        return Err(CommandRefusal::Unavailable);
+    }
     let leads = shard.leading.leads();
     if !leads && tracking.has_fixes_before(shard, batch) {
         return Err(CommandRefusal::Unavailable);

@@ -82,8 +82,7 @@ async fn admit(
     }
     let home = broker.shards.get(broker.shards.home_of(&client_id));
     let turn = turn(broker, &client_id, packets, was_login_slow);
-    // The commands of all attempts would pile up, and be applied when the network is back.
-    let turn = (home.unless_isolated(turn).await).filter(|_| !home.is_isolated());
+    let turn = home.unless_isolated(turn).await;
     let turn = turn.ok_or_else(|| Refusal::Session.with(ReasonCode::ServerUnavailable))?;
     let _turn = turn.ok_or_else(|| Refusal::Gone.with(ReasonCode::ServerUnavailable))?;
     tenant::count_connection(broker, context, &client_id)?;

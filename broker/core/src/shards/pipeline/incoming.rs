@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use meridian_base::runtime;
 use meridian_shard::{Admission, log};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::POLL_INTERVAL;
 use crate::shards::leader::Leader;
 use crate::shards::peer_batches::LATE_BATCH_TIMEOUT;
-use crate::shards::proposal::{CommandRefusal, FixesWait, Proposal, Waiter};
+use crate::shards::proposal::{CommandRefusal, FixesWait, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::{QueueReceiver, Queued};
 use crate::shards::rounds::{ROUND_DELAY, Rounds};
 use crate::shards::ticks::{TickPhase, Ticks};
@@ -157,15 +157,18 @@ impl IncomingCommands {
         (commands, waiters, first_publish.map(|(arrived, _)| arrived))
     }
 
-    /// Tells publishers that have waited for longer than `timeout` that nothing was done.
-    pub(super) fn refuse_publishers(&mut self, timeout: Duration, admission: &Mutex<Admission>) {
+    /// Tells publishers that have waited too long that nothing was done. On an isolated node any
+    /// wait is too long, except with QoS 0: that message would not be sent again.
+    pub(super) fn refuse_publishers(&mut self, is_isolated: bool, admission: &Mutex<Admission>) {
         self.queue.fill(&mut self.proposals, QUEUE_MAX);
         let is_late = |proposal: &mut Queued<Box<Proposal>>| {
             let publishes = matches!(
                 proposal.waiter,
                 Waiter::Publisher { .. } | Waiter::Fixes { .. }
             );
-            publishes && runtime::since(proposal.arrived) > timeout
+            let is_answered = !matches!(proposal.waiter, Waiter::Publisher { id: None, .. });
+            let is_overdue = runtime::since(proposal.arrived) > PUBLISH_TIMEOUT;
+            publishes && (is_overdue || is_isolated && is_answered)
         };
         let mut devices = BTreeSet::new();
         for proposal in self.proposals.extract_if(.., is_late) {
@@ -270,7 +273,6 @@ mod tests {
     use super::*;
     use crate::session::ConnectionId;
     use crate::shards::fake_publisher::{publication, refusals, session};
-    use crate::shards::proposal::PUBLISH_TIMEOUT;
     use crate::shards::queue::queue;
 
     #[test]
@@ -313,7 +315,7 @@ mod tests {
             (now, publication(&other, 2, 3, false)),
         ]);
         let admission = Mutex::default();
-        incoming.refuse_publishers(PUBLISH_TIMEOUT, &admission);
+        incoming.refuse_publishers(false, &admission);
         assert_eq!(incoming.proposals.len(), 1, "the other connection's");
         assert_eq!(refusals(&slow, 1), (vec![1, 2], true));
         // A publish that the client sends before the connection ends.
@@ -388,7 +390,7 @@ mod tests {
         let now = runtime::now();
         let late = now.checked_sub(2 * PUBLISH_TIMEOUT).unwrap_or(now);
         let mut incoming = incoming(vec![(late, publication(&session, 1, 1, true))]);
-        incoming.refuse_publishers(PUBLISH_TIMEOUT, &Mutex::default());
+        incoming.refuse_publishers(false, &Mutex::default());
         assert_eq!(refusals(&session, 1), (vec![], true));
     }
 }
