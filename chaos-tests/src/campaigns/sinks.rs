@@ -166,17 +166,7 @@ impl Work {
         tokio::time::sleep(alone).await;
         let span = (fault_start, Instant::now());
         self.found.away.push(span);
-        let sink_states = blocking(|| sink_states(&self.cluster));
-        let is_affected = destination
-            .sinks()
-            .iter()
-            .any(|sink| is_behind(&sink_states, sink, alone));
-        self.found.affected += u64::from(is_affected);
-        let other_sinks = destination.other().sinks().iter().chain(&[AUDIT]);
-        let behind_s = other_sinks
-            .map(|sink| behind_s(&sink_states, sink))
-            .fold(0.0, f64::max);
-        self.found.other_lag_s = self.found.other_lag_s.max(behind_s);
+        let (is_affected, behind_s) = self.note_sinks(destination, alone);
 
         self.wait_for_answers(span).await?;
         // The next leader takes over while the destination is away.
@@ -215,6 +205,23 @@ impl Work {
             second + 1,
             mended.elapsed(),
         ))
+    }
+
+    /// Records and returns whether a sink of `destination` is affected after it was `away`, and the
+    /// longest lag of the other sinks in seconds.
+    fn note_sinks(&mut self, destination: Destination, away: Duration) -> (bool, f64) {
+        let sink_states = blocking(|| sink_states(&self.cluster));
+        let is_affected = destination
+            .sinks()
+            .iter()
+            .any(|sink| is_behind(&sink_states, sink, away));
+        self.found.affected += u64::from(is_affected);
+        let other_sinks = destination.other().sinks().iter().chain(&[AUDIT]);
+        let behind_s = other_sinks
+            .map(|sink| behind_s(&sink_states, sink))
+            .fold(0.0, f64::max);
+        self.found.other_lag_s = self.found.other_lag_s.max(behind_s);
+        (is_affected, behind_s)
     }
 
     /// Waits until the publications of `span` are answered. They would otherwise wait for the next
