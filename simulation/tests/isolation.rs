@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use meridian_mqtt::packet::{Packet, PacketId, QoS};
+use meridian_mqtt::packet::{Ack, Packet, PacketId, QoS, Subscribe, Subscription, Unsubscribe};
+use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::topic::TopicFilter;
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::layout::Layout;
 use meridian_simulation::search::on_all_cores;
@@ -116,7 +118,7 @@ fn with_each_kind_of_node(test: fn(&Environment, u64)) {
 }
 
 #[test]
-fn a_node_that_is_cut_off_sends_away_each_client_that_waits_for_a_shard() {
+fn a_node_that_is_cut_off_sends_away_publishers_and_new_clients() {
     with_each_kind_of_node(|environment, node| {
         let (cluster, sim) = (&environment.cluster, &environment.cluster.sim);
         let results = publish_during_cut(environment, node, 20 * SECOND);
@@ -168,6 +170,65 @@ fn of_the_subscribers_only_a_consumer_with_a_persistent_session_is_sent_away() {
         assert_refused_at_once(environment, node, "consumer");
         assert!(!is_lost(live, 15 * SECOND), "seed {}", sim.seed);
         assert!(!is_lost(device, 15 * SECOND), "seed {}", sim.seed);
+    });
+}
+
+/// The packets that change a persistent session. It has subscribed to `cmd/hel/old/#`, and has the
+/// PUBREC of its publication 1.
+fn changes_of_a_session() -> [Packet; 4] {
+    let (packet_id, qos) = (PacketId::new(2).unwrap(), QoS::ExactlyOnce);
+    let new = Subscription::new(TopicFilter::from_static("cmd/hel/new/#"), qos);
+    [
+        Packet::Subscribe(Subscribe {
+            packet_id,
+            subscription_id: None,
+            user: Vec::new(),
+            filters: vec![new],
+        }),
+        Packet::Unsubscribe(Unsubscribe {
+            packet_id,
+            user: Vec::new(),
+            filters: vec![Ok(TopicFilter::from_static("cmd/hel/old/#"))],
+        }),
+        publish_packet("depot/door", "open", qos, false, Some(packet_id), false),
+        Packet::PubRel(Ack::new(PacketId::new(1).unwrap(), ReasonCode::Success)),
+    ]
+}
+
+#[test]
+fn a_node_that_is_cut_off_sends_away_the_clients_that_change_their_session() {
+    with_each_kind_of_node(|environment, node| {
+        let sim = &environment.cluster.sim;
+        let connect = |(at, change): (usize, Packet)| {
+            let name = format!("client-{at}");
+            let mut client = subscribe(environment, node, &name, 3600, "cmd/hel/old/#");
+            let (qos, id, until) = (QoS::ExactlyOnce, PacketId::new(1), sim.now() + WAIT_MAX);
+            client.send(&publish_packet("depot/door", "shut", qos, false, id, false));
+            call(sim, CLIENTS, async move {
+                let answer = client.receive(until).await;
+                assert!(matches!(answer, Received::Packet(Packet::PubRec(_))));
+                (client, change)
+            })
+        };
+        let mut clients =
+            Vec::from_iter(changes_of_a_session().into_iter().enumerate().map(connect));
+        sim.run_until(sim.now() + SECOND, || false);
+        let begun = cut(environment, node, 20 * SECOND);
+        clients
+            .iter_mut()
+            .for_each(|(client, change)| client.send(change));
+        for (mut client, change) in clients {
+            let answer = async move { client.receive(begun + SENT_AWAY_WITHIN).await };
+            let answer = call(sim, CLIENTS, answer);
+            assert!(
+                matches!(
+                    answer,
+                    Received::Packet(Packet::Disconnect(_)) | Received::Lost
+                ),
+                "seed {}: {change:?}: {answer:?}",
+                sim.seed
+            );
+        }
     });
 }
 

@@ -1,7 +1,7 @@
 //! A shard that this node cannot reach, because the node is *isolated*: it hears no other node.
 //!
-//! `readiness ─► **isolation** ─► publishes, CONNECT`. The other nodes probably serve, so a client
-//! must not wait here for the time limits that are meant for elections and slow logs.
+//! `readiness ─► **isolation** ─► the packets of clients`. The other nodes probably serve, so a
+//! client must not wait here for the time limits that are meant for elections and slow logs.
 
 use tokio::sync::watch;
 

@@ -164,7 +164,8 @@ async fn forget(
     });
     let connection = link.connection_in_log();
     let home = scope.broker.shards.get(home);
-    let forgotten = home.propose_from(connection, command).await;
+    let forgotten = home.unless_isolated(home.propose_from(connection, command));
+    let forgotten = forgotten.await.unwrap_or(Err(CommandRefusal::Unknown));
     if forgotten.is_err() {
         scope.disconnect_unavailable();
     } else if gone.iter().any(|gone| gone.share().is_some()) {
