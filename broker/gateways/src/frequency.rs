@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 /// A client publishes seldom if its publishes are at least this far apart on average. It then
-/// spends at most about a quarter of its time waiting for ticks.
+/// spends at most about a third of its time waiting for ticks.
 const INTERVAL_MIN: Duration = Duration::from_millis(125);
 /// How far a client may be ahead of that pace, for example with stored positions.
 const BURST_WINDOW: Duration = Duration::from_secs(2);

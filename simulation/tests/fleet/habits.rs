@@ -8,7 +8,7 @@ use crate::support::failovers::leader;
 
 const VANS: u64 = 100;
 /// The entries of one log in a second, if each batch tick has one.
-const ENTRIES_MAX: u64 = 45;
+const ENTRIES_MAX: u64 = 40;
 
 /// Lets each van act twice, at its own moment. Returns the entries of the region's log in the
 /// second turn, which takes a second: the first position of a device has steps of its own.

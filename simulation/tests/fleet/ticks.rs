@@ -45,14 +45,14 @@ fn entries_and_delay(wall_offsets_ms: [i64; 3]) -> (u64, Nanos) {
 #[test]
 fn the_positions_of_all_nodes_share_one_entry_for_each_tick() {
     let (entries, delay) = entries_and_delay([0; 3]);
-    assert!(entries <= 45, "{entries} entries");
+    assert!(entries <= 40, "{entries} entries");
     assert!(delay <= 50 * MS, "{delay} ns");
 }
 
 #[test]
 fn nodes_whose_clocks_differ_write_more_entries_but_answer_as_soon() {
     let (entries, delay) = entries_and_delay([0, 8, -8]);
-    assert!(entries <= 130, "{entries} entries");
+    assert!(entries <= 116, "{entries} entries");
     assert!(delay <= 50 * MS, "{delay} ns");
 }
 
@@ -66,7 +66,7 @@ fn the_ticks_of_a_fleet_outlast_a_pause_of_the_nodes() {
     }
     fleet.run(400 * MS);
     let (entries, delay) = last_second(fleet);
-    assert!(entries <= 45, "{entries} entries");
+    assert!(entries <= 40, "{entries} entries");
     assert!(delay <= 50 * MS, "{delay} ns");
 }
 
@@ -99,14 +99,14 @@ fn entries_and_delay_of_late_batches(interval: Nanos) -> (u64, Nanos) {
 #[test]
 fn batches_that_come_late_get_no_entries_of_their_own() {
     let (entries, delay) = entries_and_delay_of_late_batches(250 * MS);
-    assert!(entries <= 45, "{entries} entries");
+    assert!(entries <= 40, "{entries} entries");
     assert!(delay <= 50 * MS, "{delay} ns");
 }
 
 #[test]
 fn a_leader_does_not_wait_for_nodes_with_few_positions() {
     let (entries, _) = entries_and_delay_of_late_batches(500 * MS);
-    assert!(entries > 70, "{entries} entries");
+    assert!(entries > 62, "{entries} entries");
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn regular_batches_of_nodes_whose_clocks_differ_are_answered_in_time() {
         let _guard = SimRuntime::enter(&sim);
         set_clocks(&sim, wall_offsets_ms);
         let (entries, delay) = last_second(fleet_in_one_shard(&sim, 250 * MS));
-        assert!(entries <= 90, "{entries} entries with {wall_offsets_ms:?}");
+        assert!(entries <= 80, "{entries} entries with {wall_offsets_ms:?}");
         assert!(delay <= 50 * MS, "{delay} ns with {wall_offsets_ms:?}");
     }
 }

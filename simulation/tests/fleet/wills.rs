@@ -99,7 +99,7 @@ fn sessions_that_end_one_by_one_get_no_entries_of_their_own_in_the_region() {
         fleet.run(10 * MS);
     }
     let entries = region.group.status().last_index - before;
-    assert!(entries <= 45, "{entries} entries");
+    assert!(entries <= 40, "{entries} entries");
     assert!(wait(&sim, SECOND, || !is_known()));
     fleet.end(SECOND);
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use meridian_proto::NodeId;
 use tokio::sync::watch;
 
-/// Longest wait for a late batch: half a tick, so that the entry is committed before the next one.
+/// Longest wait for a late batch: below half a tick, so the entry is committed before the next one.
 pub(super) const LATE_BATCH_TIMEOUT: Duration = Duration::from_millis(12);
 /// With so many publishes on average, one tick in 400 has none.
 const REGULAR_PUBLISHES_MIN: usize = 6;

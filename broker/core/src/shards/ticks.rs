@@ -16,9 +16,9 @@ use meridian_base::runtime;
 use parking_lot::Mutex;
 
 /// Time between two ticks. A PUBACK waits for one tick and one commit, and should take below 50 ms.
-const TICK_INTERVAL: Duration = Duration::from_millis(24);
+const TICK_INTERVAL: Duration = Duration::from_millis(27);
 /// The same on a lone node, whose commit waits for no network, no late batch and no other clock.
-const LONE_TICK_INTERVAL: Duration = Duration::from_millis(32);
+const LONE_TICK_INTERVAL: Duration = Duration::from_millis(36);
 /// Time from a tick to the leaders' entries, in which the commands of other nodes arrive.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 /// Longest time after the proposals for which a flush waits for the entries of other leaders.
@@ -36,7 +36,7 @@ const PUBLISHES_MIN: u32 = 2;
 const SCORE_MIN: u32 = 32;
 const SCORE_MAX: u32 = 2 * SCORE_MIN;
 /// Most sparse periods that the publishes before them make up for: at least two seconds.
-const RESERVE_MAX: u32 = 84;
+const RESERVE_MAX: u32 = 75;
 
 /// The ticks of all shards of this node.
 #[derive(Debug)]
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn a_node_ticks_steadily_for_a_small_fleet_whose_publishes_come_by_chance() {
         let mut node = idle();
-        // About 120 publishes a second.
+        // About 105 publishes a second.
         let counts = [3, 1, 4, 2, 5, 0, 1, 3, 6, 2, 3, 4].into_iter().cycle();
         for (period, publishes) in (0..1000).zip(counts) {
             publish(&mut node, 1, publishes);
@@ -329,6 +329,6 @@ mod tests {
         let mut node = (state, epoch);
         publish(&mut node, 99, PUBLISHES_MIN);
         let due = node.0.due(TickPhase::Send, node.0.last);
-        assert_eq!(due, Some(epoch + 3200 * MS));
+        assert_eq!(due, Some(epoch + 3600 * MS));
     }
 }
