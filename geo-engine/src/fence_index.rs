@@ -177,8 +177,7 @@ impl FenceIndex {
     pub(crate) fn parts_at(&self, region: Option<&str>, at: Coordinate) -> Vec<(u32, u32)> {
         let mut near = Vec::new();
         for name in [Some(at), at.across_antimeridian()].into_iter().flatten() {
-            let found = self.parts.meeting(region, bounds::of_point(name));
-            found.for_each(|part| near.push(part));
+            (self.parts).add_meeting(region, bounds::of_point(name), &mut near);
         }
         near
     }

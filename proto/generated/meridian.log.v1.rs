@@ -502,7 +502,7 @@ pub mod command {
         #[prost(message, tag = "1")]
         Publish(super::Publish),
         #[prost(message, tag = "2")]
-        Fixes(super::Fixes),
+        Fixes(::prost::alloc::boxed::Box<super::Fixes>),
         #[prost(message, tag = "3")]
         LastSeen(super::LastSeen),
         #[prost(message, tag = "4")]

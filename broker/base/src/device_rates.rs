@@ -16,6 +16,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
+use compact_str::CompactString;
 use parking_lot::Mutex;
 
 use crate::bucket::Bucket;
@@ -158,7 +159,7 @@ impl DeviceRates {
 /// publish for one device only, so most messages need neither a lock nor the clock.
 #[derive(Debug, Default)]
 pub struct Uncounted {
-    device: Box<str>,
+    device: CompactString,
     messages: u32,
 }
 

@@ -476,7 +476,10 @@ mod tests {
             }],
             ..Default::default()
         };
-        assert!(!is_between_after(Command::Fixes(fixes)), "it is here");
+        assert!(
+            !is_between_after(Command::Fixes(Box::new(fixes))),
+            "it is here"
+        );
         let release = Command::ReleaseDevice(log::ReleaseDevice {
             device: "bus".to_owned(),
             to: "oulu".to_owned(),

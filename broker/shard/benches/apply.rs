@@ -178,7 +178,7 @@ impl Fleet {
             compare_all_neighbours: true,
             ..Default::default()
         };
-        command(Body::Fixes(fixes))
+        command(Body::Fixes(Box::new(fixes)))
     }
 
     fn next_entry(&mut self) -> Bytes {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use compact_str::CompactString;
 use meridian_geo_engine::{Coordinate, QuietZone, RejectReason};
 use meridian_proto::NodeId;
 
@@ -113,9 +114,9 @@ pub enum Effect {
     /// A fix was classified.
     Judged {
         /// The device's key.
-        device: String,
+        device: CompactString,
         /// The region in the topic of the fix.
-        region: String,
+        region: CompactString,
         /// Timestamp of the fix, in epoch milliseconds.
         ts_ms: i64,
         /// Coordinate of the fix.

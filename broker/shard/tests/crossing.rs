@@ -90,7 +90,7 @@ impl Shard {
         );
         let entries = admitted.commands.len();
         for fixes in admitted.commands {
-            assert_eq!(self.apply(Body::Fixes(fixes)), Reply::Done);
+            assert_eq!(self.apply(Body::Fixes(Box::new(fixes))), Reply::Done);
             self.admission.settled(DEVICE);
         }
         entries
@@ -569,7 +569,7 @@ fn devices_of_one_name_in_two_regions_are_two_if_that_is_set() {
             fixes: vec![fix],
             ..Default::default()
         };
-        assert_eq!(shard.apply(Body::Fixes(fixes)), Reply::Done);
+        assert_eq!(shard.apply(Body::Fixes(Box::new(fixes))), Reply::Done);
     }
     assert_eq!(shard.state.positions().len(), 2);
     for (key, lat_e7) in [("ann/truck", 600_000_000), ("bob/truck", 0)] {

@@ -77,7 +77,7 @@ impl Shard {
             fixes: vec![fix],
             ..Default::default()
         };
-        self.apply(after_s, Body::Fixes(fixes));
+        self.apply(after_s, Body::Fixes(Box::new(fixes)));
     }
 }
 

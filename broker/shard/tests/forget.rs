@@ -49,12 +49,12 @@ impl Shard {
             ts_ms: 1000,
             ..Default::default()
         };
-        self.apply(Body::Fixes(log::Fixes {
+        self.apply(Body::Fixes(Box::new(log::Fixes {
             device: device.into(),
             region: region.into(),
             fixes: vec![fix],
             ..Default::default()
-        }));
+        })));
     }
 
     /// The topics with a retained message.

@@ -184,7 +184,7 @@ impl Fleet {
             max_future_ms: 120_000,
         };
         for fixes in admission.admit(state, arrival).commands {
-            self.apply(at, Body::Fixes(fixes));
+            self.apply(at, Body::Fixes(Box::new(fixes)));
             self.shards[at].admission.settled(device);
         }
     }

@@ -96,7 +96,7 @@ impl Shard {
         let mut events = Vec::new();
         for fixes in commands {
             self.entries += 1;
-            events.extend(self.apply(after_s, Body::Fixes(fixes)));
+            events.extend(self.apply(after_s, Body::Fixes(Box::new(fixes))));
             self.admission.settled("t");
         }
         events
@@ -299,7 +299,7 @@ fn the_late_loss_of_an_earlier_connection_does_not_wake_a_sleeping_device() {
                 carrier: Some(carrier),
                 ..Default::default()
             };
-            shard.apply(1, Body::Fixes(first));
+            shard.apply(1, Body::Fixes(Box::new(first)));
         }
         for (carrier, on_purpose) in [(later, true), (earlier, false)] {
             let left = log::DevicesLeft {
@@ -332,7 +332,7 @@ fn a_device_that_ends_its_connection_itself_is_not_lost() {
                 carrier: Some(carrier),
                 ..Default::default()
             };
-            shard.apply(1, Body::Fixes(first));
+            shard.apply(1, Body::Fixes(Box::new(first)));
             let left = log::DevicesLeft {
                 carrier: Some(carrier),
                 devices: vec!["t".to_owned()],

@@ -87,7 +87,7 @@ impl Shard {
             fixes: vec![fix(first)],
             pending: None,
         };
-        self.apply(Body::Fixes(log::Fixes {
+        self.apply(Body::Fixes(Box::new(log::Fixes {
             device: "truck".to_owned(),
             region: "hel".to_owned(),
             fixes: (first + 1..first + LENGTH).map(fix).collect(),
@@ -96,7 +96,7 @@ impl Shard {
             part: number + 1,
             earlier: vec![earlier],
             ..Default::default()
-        }))
+        })))
     }
 
     fn restart(&mut self) {
@@ -140,14 +140,14 @@ fn a_slice_has_no_effect_after_a_later_one_of_its_part() {
             lon_e7: 250_000_000,
             ..Default::default()
         };
-        Body::Fixes(log::Fixes {
+        Body::Fixes(Box::new(log::Fixes {
             device: "truck".to_owned(),
             region: "hel".to_owned(),
             part: 5000 - (LENGTH - numbers.end) as u64,
             sliced: true,
             fixes: numbers.map(fix).collect(),
             ..Default::default()
-        })
+        }))
     };
     let mut shard = Shard::new();
     assert_eq!(shard.apply(slice(0..40)).positions, 40);

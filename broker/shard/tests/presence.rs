@@ -81,7 +81,7 @@ impl Shard {
             carrier: Some(carrier),
             ..Default::default()
         };
-        self.apply(after_s, Body::Fixes(fixes))
+        self.apply(after_s, Body::Fixes(Box::new(fixes)))
     }
 
     /// Handles a message with fixes of these times like the leader.
@@ -102,7 +102,7 @@ impl Shard {
         };
         let mut events = Vec::new();
         for fixes in self.admission.admit(&mut self.state, arrival).commands {
-            events.extend(self.apply(after_s, Body::Fixes(fixes)));
+            events.extend(self.apply(after_s, Body::Fixes(Box::new(fixes))));
             self.admission.settled("bus-1");
         }
         events

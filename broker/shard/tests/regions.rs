@@ -63,12 +63,12 @@ impl Shard {
             lon_e7: 250_000_000,
             ..Default::default()
         };
-        let reply = self.apply(Body::Fixes(log::Fixes {
+        let reply = self.apply(Body::Fixes(Box::new(log::Fixes {
             device: device.to_owned(),
             region: region.to_owned(),
             fixes: vec![fix],
             ..Default::default()
-        }));
+        })));
         assert_eq!(reply, Reply::Done);
         let alert = |effect: &Effect| match effect {
             Effect::Event { event, .. } => match event.body.as_ref()? {

@@ -5,6 +5,8 @@
 //! first colon, or the whole name. Fences whose regions have the same owners share a tree.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use ahash::HashMap;
@@ -57,6 +59,11 @@ impl FenceTree {
         }
         let boxes = Arc::new(RTree::bulk_load(boxes));
         FenceTree { boxes, places }
+    }
+
+    /// The indexes of the fence among all fences, and of its part.
+    fn indexes(&self, part: &PartBox) -> (u32, u32) {
+        (self.places[part.fence as usize], part.part)
     }
 }
 
@@ -127,15 +134,35 @@ impl FenceTrees {
         region: Option<&str>,
         bounds: Bounds,
     ) -> impl Iterator<Item = (u32, u32)> + use<'_> {
+        self.of_region(region).flat_map(move |tree| {
+            let found = tree.boxes.locate_in_envelope_intersecting(&bounds);
+            found.map(|part| tree.indexes(part))
+        })
+    }
+
+    /// Adds all results of [`FenceTrees::meeting`] to `found`, which is faster than its iterator.
+    pub(super) fn add_meeting(
+        &self,
+        region: Option<&str>,
+        bounds: Bounds,
+        found: &mut Vec<(u32, u32)>,
+    ) {
+        for tree in self.of_region(region) {
+            let add = |part| {
+                found.push(tree.indexes(part));
+                ControlFlow::<Infallible>::Continue(())
+            };
+            let ControlFlow::Continue(()) =
+                tree.boxes.locate_in_envelope_intersecting_int(&bounds, add);
+        }
+    }
+
+    fn of_region(&self, region: Option<&str>) -> impl Iterator<Item = &FenceTree> + use<'_> {
         let owned = match region {
             Some(region) if !self.owned.is_empty() => self.of_owner(owner_in(region)),
             _ => &self.owned[..],
         };
-        let trees = std::iter::once(&self.common).chain(owned.iter().map(|tree| &**tree));
-        trees.flat_map(move |tree| {
-            let found = tree.boxes.locate_in_envelope_intersecting(&bounds);
-            found.map(|part| (tree.places[part.fence as usize], part.part))
-        })
+        std::iter::once(&self.common).chain(owned.iter().map(|tree| &**tree))
     }
 
     fn of_owner(&self, owner: &str) -> &[Arc<FenceTree>] {

@@ -44,6 +44,8 @@ fn write_messages(out_dir: &Path) -> Result<(), Box<dyn Error>> {
         .boxed(".meridian.log.v1.MetaEntry.change_accounts")
         .boxed(".meridian.log.v1.MetaEntry.erase_former_fences")
         .boxed(".meridian.log.v1.ChangeHistory.archived")
+        // The largest command, and the most frequent one. It is moved a dozen times on each node.
+        .boxed(".meridian.log.v1.Command.body.fixes")
         .compile_fds(descriptors)?;
     Ok(())
 }

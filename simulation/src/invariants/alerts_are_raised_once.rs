@@ -110,12 +110,12 @@ fn sequential(view: &View<'_>) -> Vec<(i64, String)> {
     for (payload, _) in fixes {
         let read = meridian_geo_engine::decode_json(payload.as_bytes());
         let fixes = read.into_iter().flatten().filter_map(Result::ok);
-        apply(command::Body::Fixes(log::Fixes {
+        apply(command::Body::Fixes(Box::new(log::Fixes {
             device: DEVICE.to_owned(),
             region: "eu".to_owned(),
             fixes: fixes.map(|fix| fix_to_log(&fix)).collect(),
             ..Default::default()
-        }));
+        })));
     }
     let bodies = effects.into_iter().filter_map(|effect| match effect {
         Effect::Event { event, .. } => event.body.clone(),

@@ -382,7 +382,7 @@ mod tests {
         let future = FixVerdict::Rejected(RejectReason::Future);
         assert_eq!(judged, [(now_ms + HOUR_MS, future)]);
         for fixes in admitted.commands {
-            apply(&mut state, Body::Fixes(fixes));
+            apply(&mut state, Body::Fixes(Box::new(fixes)));
         }
         let last = state.last_fix("truck").map(|fix| fix.ts_ms);
         assert_eq!(last, Some(now_ms));

@@ -11,11 +11,13 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use ahash::{HashMap, RandomState};
 pub use arrivals::FixArrivals;
+use compact_str::CompactString;
 use meridian_geo_engine::{Coordinate, RejectReason, distance_m};
 use meridian_shard::{FixResult, log};
 use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
 use serde_json::{Value, json};
+use smallvec::{SmallVec, smallvec};
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, Type};
 
@@ -105,7 +107,7 @@ struct DeviceHistory {
     known: PreviousFixes,
     entries: VecDeque<HistoryEntry>,
     /// The regions of `entries` in their order, each with its number of entries.
-    regions: Vec<(Box<str>, usize)>,
+    regions: SmallVec<[(CompactString, usize); 1]>,
     /// Keeps the device among many others while a job waits for it, epoch milliseconds.
     watched_until_ms: i64,
 }
@@ -129,10 +131,11 @@ impl DeviceHistory {
 
 #[derive(Debug, Default)]
 struct DeviceHistories {
-    by_key: HashMap<String, DeviceHistory>,
+    /// Short names lie in the table itself, which saves each fix two waits for memory.
+    by_key: HashMap<CompactString, DeviceHistory>,
     /// For each key, a time at which its device sent a fix, the earliest first. The device may have
     /// sent others since.
-    by_time: BinaryHeap<Reverse<(i64, String)>>,
+    by_time: BinaryHeap<Reverse<(i64, CompactString)>>,
 }
 
 impl DeviceHistories {
@@ -193,14 +196,14 @@ impl FixHistory {
         if devices.by_key.len() == PART_DEVICES_MAX {
             devices.drop_oldest();
         }
-        let noted = Reverse((received_ms, device.to_owned()));
+        let noted = Reverse((received_ms, device.into()));
         devices.by_time.push(noted);
         let known = DeviceHistory {
             entries: VecDeque::from([entry]),
-            regions: vec![(region.into(), 1)],
+            regions: smallvec![(region.into(), 1)],
             ..Default::default()
         };
-        devices.by_key.insert(device.to_owned(), known);
+        devices.by_key.insert(device.into(), known);
     }
 
     /// How the newest accepted fix of a device has arrived.

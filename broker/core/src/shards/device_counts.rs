@@ -1,10 +1,11 @@
 //! Counts publishes by the device that their fixes belong to.
 
 use ahash::HashMap;
+use compact_str::CompactString;
 
 /// For each device, by its key, the number of its publishes.
 #[derive(Debug, Default)]
-pub(crate) struct DeviceCounts(HashMap<String, usize>);
+pub(crate) struct DeviceCounts(HashMap<CompactString, usize>);
 
 impl DeviceCounts {
     /// Whether there are publishes of `device`.
@@ -17,7 +18,7 @@ impl DeviceCounts {
         match self.0.get_mut(device) {
             Some(count) => *count += 1,
             None => {
-                self.0.insert(device.to_owned(), 1);
+                self.0.insert(device.into(), 1);
             }
         }
     }

@@ -208,7 +208,7 @@ mod tests {
             ..Default::default()
         };
         let command = log::Command {
-            body: Some(log::command::Body::Fixes(fixes)),
+            body: Some(log::command::Body::Fixes(Box::new(fixes))),
             ..Default::default()
         };
         Redirected::Command(Box::new(command), Waiter::None)

@@ -548,10 +548,10 @@ mod tests {
     fn a_device_that_arrives_within_a_batch_keeps_the_moves_of_its_first_fixes() {
         let mut known = BTreeMap::new();
         let with_moves = |moves| {
-            log::command::Body::Fixes(log::Fixes {
+            log::command::Body::Fixes(Box::new(log::Fixes {
                 moves,
                 ..Default::default()
-            })
+            }))
         };
         for (device, judged, logged) in [("truck", 4, 4), ("van", 1, 1), ("truck", 6, 4)] {
             let mut command = with_moves(judged);

@@ -103,7 +103,7 @@ impl Tracking {
                 fixes.carrier = item.carrier;
                 fixes.raw = item.has_message().then(|| message.to_logged());
                 fixes.once = item.once;
-                Some((log::command::Body::Fixes(fixes), Some(key)))
+                Some((log::command::Body::Fixes(Box::new(fixes)), Some(key)))
             }
             Judgement::Unchanged(fixes) => {
                 // Tells the other nodes about a device whose fixes are in no log. Without fixes,

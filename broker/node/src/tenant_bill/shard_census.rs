@@ -210,7 +210,7 @@ mod tests {
         const NOW_MS: i64 = 1_700_000_000_000;
         let (key, mut store) = ("acme/bus", MemoryStore::default());
         let mut state = ShardState::restore("hel", FenceCatalog::default(), &store);
-        let fixes = log::command::Body::Fixes(log::Fixes {
+        let fixes = log::command::Body::Fixes(Box::new(log::Fixes {
             device: key.into(),
             region: "hel".into(),
             fixes: vec![log::Fix {
@@ -220,7 +220,7 @@ mod tests {
                 ..Default::default()
             }],
             ..Default::default()
-        });
+        }));
         let release = log::command::Body::ReleaseDevice(log::ReleaseDevice {
             device: key.into(),
             to: "tku".into(),

@@ -36,7 +36,7 @@ struct SourceMessage<'a> {
 impl ShardState {
     pub(super) fn fixes(
         &mut self,
-        fixes: log::Fixes,
+        fixes: Box<log::Fixes>,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
@@ -206,8 +206,8 @@ impl ShardState {
             self.append_elapsed(elapsed, received_ms, writes, effects);
         }
         effects.push(Effect::Judged {
-            device: key.to_owned(),
-            region: region.to_owned(),
+            device: key.into(),
+            region: region.into(),
             ts_ms: fix.ts_ms,
             at: fix.at,
             result: match &observation.class {

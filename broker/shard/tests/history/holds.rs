@@ -151,7 +151,7 @@ impl Journey {
         }
         self.quiet = None;
         for command in admitted.commands {
-            if let Reply::Quiet(quiet) = fleet.apply(0, Body::Fixes(command)) {
+            if let Reply::Quiet(quiet) = fleet.apply(0, Body::Fixes(Box::new(command))) {
                 self.quiet = Some((newest.clone(), quiet));
             }
             fleet.shards[0].admission.settled(DEVICE);

@@ -201,7 +201,7 @@ fn fixes() -> impl Strategy<Value = Body> {
         prop::collection::vec(status(), 0..3),
     )
         .prop_map(|(device, fixes, resend, pending, carrier, statuses)| {
-            Body::Fixes(log::Fixes {
+            Body::Fixes(Box::new(log::Fixes {
                 device,
                 region: "hel".into(),
                 fixes,
@@ -217,7 +217,7 @@ fn fixes() -> impl Strategy<Value = Body> {
                 carrier,
                 statuses,
                 ..Default::default()
-            })
+            }))
         })
 }
 

@@ -545,6 +545,6 @@ impl Leader<'_> {
         fixes.hold_s = few(input, 100)? as u32;
         fixes.carrier = maybe(input, carrier)?;
         self.in_flight.push(key.into_owned());
-        Ok(Some(Body::Fixes(fixes)))
+        Ok(Some(Body::Fixes(Box::new(fixes))))
     }
 }

@@ -279,7 +279,7 @@ mod tests {
     fn a_publish_of_another_node_waits_for_late_batches_only_in_a_regular_batch() {
         for (wait, is_regular) in [(FixesWait::Unknown, false), (FixesWait::RegularBatch, true)] {
             let proposal = Proposal {
-                command: log::command::Body::Fixes(log::Fixes::default()),
+                command: log::command::Body::Fixes(Box::default()),
                 connection: None,
                 waiter: Waiter::Fixes {
                     device: "bus".to_owned(),
@@ -373,10 +373,10 @@ mod tests {
         let session = session(1);
         let with_fixes = |count: usize| {
             let mut proposal = publication(&session, 1, 1, false);
-            proposal.command = log::command::Body::Fixes(log::Fixes {
+            proposal.command = log::command::Body::Fixes(Box::new(log::Fixes {
                 fixes: vec![log::Fix::default(); count],
                 ..Default::default()
-            });
+            }));
             Queued::since(runtime::now(), Box::new(proposal), 0)
         };
         let proposals: Vec<_> = (0..5).map(|_| with_fixes(ENTRY_FIXES_MAX / 3)).collect();
