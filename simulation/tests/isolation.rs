@@ -173,61 +173,75 @@ fn of_the_subscribers_only_a_consumer_with_a_persistent_session_is_sent_away() {
     });
 }
 
-/// The packets that change a persistent session. It has subscribed to `cmd/hel/old/#`, and has the
-/// PUBREC of its publication 1.
-fn changes_of_a_session() -> [Packet; 4] {
-    let (packet_id, qos) = (PacketId::new(2).unwrap(), QoS::ExactlyOnce);
-    let new = Subscription::new(TopicFilter::from_static("cmd/hel/new/#"), qos);
-    [
+const SESSION_CHANGES: usize = 5;
+
+/// Connects a persistent session, and leaves two QoS 2 flows open: it has the PUBREC of a message
+/// to itself, and that message. Returns it with the packets that would change the session.
+async fn with_open_flows(
+    environment: Environment,
+    node: u64,
+    name: String,
+) -> (Client, [Packet; SESSION_CHANGES]) {
+    let packet = connect_packet(&name, true, 3600, None);
+    let (mut client, _) = Client::open(&environment, node, packet).await.unwrap();
+    let (qos, sent, packet_id) = (
+        QoS::ExactlyOnce,
+        PacketId::new(1),
+        PacketId::new(2).unwrap(),
+    );
+    let filters = [name.clone(), "old".to_owned()];
+    assert!(client.subscribe(&filters, qos, |_, _| {}).await);
+    client.send(&publish_packet(&name, "shut", qos, false, sent, false));
+    let (until, mut received) = (environment.cluster.sim.now() + WAIT_MAX, None);
+    for _ in 0..2 {
+        match client.receive(until).await {
+            Received::Packet(Packet::Publish(message)) => received = message.packet_id,
+            Received::Packet(Packet::PubRec(_)) => {}
+            other => panic!("{name}: {other:?}"),
+        }
+    }
+    let changes = [
         Packet::Subscribe(Subscribe {
             packet_id,
             subscription_id: None,
             user: Vec::new(),
-            filters: vec![new],
+            filters: vec![Subscription::new(TopicFilter::from_static("new"), qos)],
         }),
         Packet::Unsubscribe(Unsubscribe {
             packet_id,
             user: Vec::new(),
-            filters: vec![Ok(TopicFilter::from_static("cmd/hel/old/#"))],
+            filters: vec![Ok(TopicFilter::from_static("old"))],
         }),
         publish_packet("depot/door", "open", qos, false, Some(packet_id), false),
-        Packet::PubRel(Ack::new(PacketId::new(1).unwrap(), ReasonCode::Success)),
-    ]
+        Packet::PubRel(Ack::new(sent.unwrap(), ReasonCode::Success)),
+        Packet::PubRec(Ack::new(received.unwrap(), ReasonCode::Success)),
+    ];
+    (client, changes)
 }
 
 #[test]
 fn a_node_that_is_cut_off_sends_away_the_clients_that_change_their_session() {
     with_each_kind_of_node(|environment, node| {
         let sim = &environment.cluster.sim;
-        let connect = |(at, change): (usize, Packet)| {
-            let name = format!("client-{at}");
-            let mut client = subscribe(environment, node, &name, 3600, "cmd/hel/old/#");
-            let (qos, id, until) = (QoS::ExactlyOnce, PacketId::new(1), sim.now() + WAIT_MAX);
-            client.send(&publish_packet("depot/door", "shut", qos, false, id, false));
-            call(sim, CLIENTS, async move {
-                let answer = client.receive(until).await;
-                assert!(matches!(answer, Received::Packet(Packet::PubRec(_))));
-                (client, change)
-            })
+        let connect = |at: usize| {
+            let opened = with_open_flows(environment.clone(), node, format!("client-{at}"));
+            let (client, changes) = call(sim, CLIENTS, opened);
+            (client, changes[at].clone())
         };
-        let mut clients =
-            Vec::from_iter(changes_of_a_session().into_iter().enumerate().map(connect));
+        let mut clients = Vec::from_iter((0..SESSION_CHANGES).map(connect));
         sim.run_until(sim.now() + SECOND, || false);
         let begun = cut(environment, node, 20 * SECOND);
-        clients
-            .iter_mut()
-            .for_each(|(client, change)| client.send(change));
+        for (client, change) in &mut clients {
+            client.send(change);
+        }
         for (mut client, change) in clients {
             let answer = async move { client.receive(begun + SENT_AWAY_WITHIN).await };
             let answer = call(sim, CLIENTS, answer);
-            assert!(
-                matches!(
-                    answer,
-                    Received::Packet(Packet::Disconnect(_)) | Received::Lost
-                ),
-                "seed {}: {change:?}: {answer:?}",
-                sim.seed
+            let is_sent_away = matches!(
+                answer,
+                Received::Packet(Packet::Disconnect(_)) | Received::Lost
             );
+            assert!(is_sent_away, "seed {}: {change:?}: {answer:?}", sim.seed);
         }
     });
 }

@@ -188,6 +188,24 @@ impl IncomingCommands {
                 .answer(Err(CommandRefusal::Unavailable), admission);
         }
         self.refuse_followers(admission);
+        if is_isolated {
+            self.give_up_on_flows();
+        }
+    }
+
+    /// Ends the connections that wait for the next step of a QoS 2 flow. Their commands stay.
+    fn give_up_on_flows(&mut self) {
+        for proposal in &mut self.proposals {
+            let waiter = &mut proposal.element.waiter;
+            let is_flow = match waiter {
+                Waiter::Releaser { .. } => true,
+                Waiter::Receiver { ids, .. } => !ids.is_empty(),
+                _ => false,
+            };
+            if is_flow {
+                std::mem::replace(waiter, Waiter::None).send_reply(Err(CommandRefusal::Unknown));
+            }
+        }
     }
 
     /// Refuses publishes that their connection sent after a refused one. They must not be in the
