@@ -106,7 +106,8 @@ fn batches_that_come_late_get_no_entries_of_their_own() {
 #[test]
 fn a_leader_does_not_wait_for_nodes_with_few_positions() {
     let (entries, _) = entries_and_delay_of_late_batches(500 * MS);
-    assert!(entries > 62, "{entries} entries");
+    // A second has 37 ticks, and at least three of four get a second entry.
+    assert!(entries > 64, "{entries} entries");
 }
 
 #[test]

@@ -167,8 +167,8 @@ impl ClientSubscriptions {
             // SUBACK promises that no later publication is missed, so the home shard must know the
             // subscription.
             let home = scope.broker.shards.get(link.home);
-            let known = home.propose_from(link.connection_in_log(), command);
-            if !matches!(home.unless_isolated(known).await, Some(Ok(Reply::Done))) {
+            let proposed = home.propose_from(link.connection_in_log(), command);
+            if !matches!(home.unless_isolated(proposed).await, Some(Ok(Reply::Done))) {
                 return scope.disconnect_unavailable();
             }
         }

@@ -158,7 +158,8 @@ impl IncomingCommands {
     }
 
     /// Tells publishers that have waited too long that nothing was done. On an isolated node any
-    /// wait is too long, except with QoS 0: that message would not be sent again.
+    /// wait is too long, except with QoS 0: that message would not be sent again. The open QoS 2
+    /// flows of such a node end, too.
     pub(super) fn refuse_publishers(&mut self, is_isolated: bool, admission: &Mutex<Admission>) {
         self.queue.fill(&mut self.proposals, QUEUE_MAX);
         let is_late = |proposal: &mut Queued<Box<Proposal>>| {
