@@ -1,17 +1,13 @@
-//! One connection to Redis. Dropping it closes the socket, even if the server hangs.
+//! One connection to Redis: the login, and the meaning of its errors for the sink.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
-use ::redis::aio::MultiplexedConnection;
-use ::redis::{
-    AsyncCommands as _, AsyncConnectionConfig, ErrorKind, RedisConnectionInfo, RedisError,
-    RedisResult, Value,
-};
 use futures::future::select_ok;
-use tokio::task::JoinHandle;
 
 use super::RedisOptions;
+use super::client::{Client, CommandError};
+use super::command::{RedisCommand, Script};
+use super::reply::RedisReply;
 use crate::sink::{Cursors, SinkError};
 use crate::stream::{RemoteServer, read_secret, refused_by_tls};
 
@@ -19,82 +15,142 @@ use crate::stream::{RemoteServer, read_secret, refused_by_tls};
 const LAST_SERVER_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct RedisConnection {
-    pub(super) client: MultiplexedConnection,
+    pub(super) client: Client,
     pub(super) server: RemoteServer,
-    task: JoinHandle<()>,
-}
-
-impl Drop for RedisConnection {
-    fn drop(&mut self) {
-        // Without this, a server that hangs would keep the socket open until it responds.
-        self.task.abort();
-    }
+    /// Whether the server is a node of a cluster. Users without the right to ask may only use other
+    /// servers.
+    pub(super) is_in_cluster: bool,
 }
 
 impl RedisConnection {
     /// Maps an error of the client to a sink error.
-    pub(super) fn failed(&self, error: &RedisError) -> SinkError {
+    pub(super) fn failed(&self, error: &CommandError) -> SinkError {
         sink_error(&self.server, error)
     }
 
-    /// Whether the server is a node of a cluster. Users without the right to ask may only use other
-    /// servers.
-    pub(super) async fn is_in_cluster(&self) -> Result<bool, SinkError> {
-        let mut hello = ::redis::cmd("HELLO");
-        let reply: RedisResult<HashMap<String, Value>> =
-            hello.arg(2).query_async(&mut self.client.clone()).await;
-        match reply {
-            Ok(reply) => Ok(reply.get("mode") == Some(&Value::BulkString(b"cluster".to_vec()))),
-            Err(error) if error.is_io_error() => Err(self.failed(&error)),
-            // The server is older than Redis 6.
-            Err(_) => Ok(false),
+    pub(super) async fn call(&self, command: &RedisCommand) -> Result<RedisReply, SinkError> {
+        let reply = self.client.call(command).await;
+        reply.map_err(|error| self.failed(&error))
+    }
+
+    /// Sends `call`, which runs `script`. Loads the script if the server lacks it.
+    pub(super) async fn run(
+        &self,
+        script: &Script,
+        call: &RedisCommand,
+    ) -> Result<RedisReply, SinkError> {
+        match self.client.call(call).await {
+            Err(error) if error.after_code("NOSCRIPT").is_some() => {
+                self.call(&script.load()).await?;
+                self.call(call).await
+            }
+            reply => reply.map_err(|error| self.failed(&error)),
         }
     }
+}
 
-    /// Reads the cursors in the hash `key`.
-    pub(super) async fn cursors(&self, key: &str) -> Result<Cursors, SinkError> {
-        let found: RedisResult<HashMap<String, String>> = self.client.clone().hgetall(key).await;
-        parse_cursors(key, found.map_err(|error| self.failed(&error))?)
+/// The error for a reply to `request` that has another form than the sink expects.
+pub(super) fn unexpected(request: &str) -> SinkError {
+    SinkError::Retry(format!(
+        "the reply to {request} has an unexpected form: check that url names Redis or Valkey"
+    ))
+}
+
+/// The command that reads the hash `key`, which has the next offset of each shard.
+pub(super) fn read_cursors(key: &str) -> RedisCommand {
+    RedisCommand::new("HGETALL").with([key])
+}
+
+/// Parses the reply to [`read_cursors`].
+pub(super) fn parse_cursors(key: &str, reply: RedisReply) -> Result<Cursors, SinkError> {
+    let texts = reply.into_texts().filter(|texts| texts.len() % 2 == 0);
+    let texts = texts.ok_or_else(|| unexpected(&format!("HGETALL {key}")))?;
+    let mut cursors = Cursors::new();
+    for [shard, next] in texts.as_chunks().0 {
+        let Ok(next) = next.parse() else {
+            return Err(SinkError::Blocked(format!(
+                "{key}: the cursor of {shard} is {next}, which is not a number"
+            )));
+        };
+        cursors.insert(shard.clone(), next);
+    }
+    Ok(cursors)
+}
+
+/// Checks the reply of a script that moves cursors: the shard that had another cursor, if any.
+pub(super) fn check_moved(reply: RedisReply) -> Result<(), SinkError> {
+    match reply.into_text().as_deref() {
+        Some("") => Ok(()),
+        Some(shard) => Err(SinkError::Retry(format!(
+            "another writer has moved the cursor of {shard}"
+        ))),
+        None => Err(unexpected("the script that moves the cursors")),
     }
 }
 
-/// Parses the hash `key`, which has the next offset of each shard.
-pub(super) fn parse_cursors(
-    key: &str,
-    found: HashMap<String, String>,
-) -> Result<Cursors, SinkError> {
-    let read = |(shard, next): (String, String)| match next.parse() {
-        Ok(next) => Ok((shard, next)),
-        Err(_) => Err(SinkError::Blocked(format!(
-            "{key}: the cursor of {shard} is {next}, which is not a number"
-        ))),
-    };
-    found.into_iter().map(read).collect()
-}
-
-/// Connects, authenticates and selects the database.
+/// Connects, authenticates and selects the database. Returns only when the server has answered.
 pub(super) async fn connect(
     options: &RedisOptions,
     server: &RemoteServer,
 ) -> Result<RedisConnection, SinkError> {
-    let mut info = RedisConnectionInfo::default().set_db(options.database.into());
-    if let Some(username) = &options.username {
-        info = info.set_username(username);
+    let password = options.password_file.as_deref().map(read_secret);
+    let password = password.transpose()?;
+    let client = Client::new(server.connect().await?);
+    let failed = |error| sink_error(server, &error);
+    if let Some(password) = &password {
+        let logged_in = log_in(&client, options.username.as_deref(), password).await;
+        logged_in.map_err(failed)?;
     }
-    if let Some(path) = &options.password_file {
-        info = info.set_password(read_secret(path)?);
+    if options.database != 0 {
+        let select = RedisCommand::new("SELECT").with([options.database.to_string()]);
+        client.call(&select).await.map_err(failed)?;
     }
-    let stream = server.connect().await?;
-    // The pipeline limits the time for a response.
-    let config = AsyncConnectionConfig::new().set_response_timeout(None);
-    let opened = MultiplexedConnection::new_with_config(&info, stream, config).await;
-    let (client, drive) = opened.map_err(|error| sink_error(server, &error))?;
-    let task = tokio::spawn(drive);
     Ok(RedisConnection {
+        is_in_cluster: is_in_cluster(&client).await.map_err(failed)?,
         client,
         server: server.clone(),
-        task,
     })
+}
+
+async fn log_in(client: &Client, user: Option<&str>, password: &str) -> Result<(), CommandError> {
+    let auth =
+        |user: Option<&str>| RedisCommand::new("AUTH").with(user.into_iter().chain([password]));
+    let mut reply = client.call(&auth(user)).await;
+    // A server that is older than Redis 6 has no users.
+    if matches!(&reply, Err(CommandError::Refused(text)) if text.contains("number of arguments")) {
+        reply = client.call(&auth(None)).await;
+    }
+    match reply {
+        Ok(_) => Ok(()),
+        Err(CommandError::Refused(text)) => {
+            // The server's text may quote the password.
+            check_open(client, text.replace(password, "…")).await?;
+            Err(CommandError::Refused(
+                "WRONGPASS the server refuses the login".to_owned(),
+            ))
+        }
+        Err(lost) => Err(lost),
+    }
+}
+
+async fn is_in_cluster(client: &Client) -> Result<bool, CommandError> {
+    let wanted = [&b"mode"[..], b"cluster"].map(|text| RedisReply::Bytes(text.to_vec()));
+    match client.call(&RedisCommand::new("HELLO").with(["2"])).await {
+        Ok(RedisReply::Array(fields)) => Ok(fields.chunks(2).any(|field| field == wanted)),
+        Ok(_) => Ok(false),
+        // The server is older than Redis 6.
+        Err(CommandError::Refused(text)) => check_open(client, text).await.map(|()| false),
+        Err(lost) => Err(lost),
+    }
+}
+
+/// Fails if `refusal` was not meant for the first command. A server that takes no more clients
+/// sends an error unasked, and closes the connection.
+async fn check_open(client: &Client, refusal: String) -> Result<(), CommandError> {
+    match client.call(&RedisCommand::new("PING")).await {
+        Err(CommandError::Lost(_)) => Err(CommandError::Lost(refusal)),
+        Ok(_) | Err(CommandError::Refused(_)) => Ok(()),
+    }
 }
 
 /// Connects to the first of these servers that answers. Asks the server `last` after the others.
@@ -115,20 +171,14 @@ pub(super) async fn connect_any<'a>(
     Ok(first)
 }
 
-fn sink_error(server: &RemoteServer, error: &RedisError) -> SinkError {
+fn sink_error(server: &RemoteServer, error: &CommandError) -> SinkError {
     let message = format!("{server}: {error}");
-    // The client keeps no cause, and errors from a script contain the server's error code only in
-    // their text.
-    let code = error.code().unwrap_or_default();
-    let mentions = |phrases: &[&str]| {
-        let mut phrases = phrases.iter();
-        phrases.any(|phrase| code == *phrase || message.contains(phrase))
-    };
-    if error.is_io_error() && mentions(&["received fatal alert"]) {
+    // Errors from a script may have the code in the middle of their text.
+    let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
+    if matches!(error, CommandError::Lost(_)) && mentions(&["received fatal alert"]) {
         return refused_by_tls(&message);
     }
-    if error.kind() == ErrorKind::AuthenticationFailed
-        || mentions(&["WRONGPASS", "NOAUTH", "NOPERM", "invalid password"])
+    if mentions(&["WRONGPASS", "NOAUTH", "NOPERM", "invalid password"])
         // Redis 7.0 has no code for the missing rights of a script.
         || mentions(&["The user executing the script can't"])
     {

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use ::redis::Script;
 use meridian_events::tables::MESSAGE_HASH;
 use meridian_proto::sink::v1::Message;
 
+use super::command::Script;
 use super::options::expiry;
 use crate::sink::{Content, Record};
 

@@ -6,11 +6,14 @@
 //! that get any, are written before. In a cluster, several scripts write a batch: see
 //! `cluster/mod.rs`.
 
+mod client;
 mod cluster;
+mod command;
 mod connection;
 mod messages;
 mod options;
 mod positions;
+mod reply;
 mod sink;
 mod trial;
 

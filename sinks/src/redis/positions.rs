@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
-use ::redis::ToRedisArgs;
 use meridian_events::tables::POSITION_HASH;
 use meridian_proto::v1::{EnrichedPosition, Position};
 
@@ -90,15 +89,14 @@ impl<'a> RedisRow<'a> {
     }
 
     /// Returns the arguments of `write.lua`.
-    pub(super) fn arguments(&self) -> impl ToRedisArgs {
-        let head = (
-            self.region,
-            &*self.device,
-            &self.time,
-            &self.offset,
-            &self.ends,
-        );
-        (head, &self.place[..], self.fields.len() / 2, &self.fields)
+    pub(super) fn arguments(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        let [lon, lat] = &self.place;
+        let (time, offset, ends) = (&self.time, &self.offset, &self.ends);
+        let head = [self.region, &self.device, time, offset, ends, lon, lat];
+        let head = head.map(|text| Cow::Borrowed(text.as_bytes()));
+        let count = Cow::Owned((self.fields.len() / 2).to_string().into_bytes());
+        let fields = self.fields.iter().map(|field| Cow::Borrowed(&**field));
+        head.into_iter().chain([count]).chain(fields)
     }
 }
 
@@ -151,7 +149,7 @@ mod tests {
                 ..EnrichedPosition::default()
             };
             let row = RedisRow::new((&position, &fix, None), None);
-            let arguments = row.arguments().to_redis_args().into_iter();
+            let arguments = row.arguments().map(Cow::into_owned);
             let texts = arguments.map(|bytes| String::from_utf8(bytes).unwrap());
             texts.collect::<Vec<String>>()
         };

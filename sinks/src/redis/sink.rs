@@ -1,11 +1,13 @@
 //! The Redis sink.
 
-use ::redis::{AsyncCommands as _, RedisResult, Script};
 use futures::future::try_join_all;
 use meridian_proto::sink::v1::Message;
 
 use super::cluster::RedisCluster;
-use super::connection::{RedisConnection, connect_any};
+use super::command::{RedisCommand, Script};
+use super::connection::{
+    RedisConnection, check_moved, connect_any, parse_cursors, read_cursors, unexpected,
+};
 use super::positions::{NewestPosition, RedisRow, TenantOf, newest};
 use super::{RedisOptions, messages, trial};
 use crate::clock::now_ms;
@@ -77,11 +79,8 @@ impl RedisSink {
             writes.push(async move {
                 match open {
                     OpenRedis::Server { connection, .. } => {
-                        let mut call = messages::SCRIPT.prepare_invoke();
-                        call.key(key).arg(arguments);
-                        let mut client = connection.client.clone();
-                        let written: RedisResult<()> = call.invoke_async(&mut client).await;
-                        written.map_err(|error| connection.failed(&error))
+                        let call = messages::SCRIPT.call(&[&key]).with(arguments);
+                        connection.run(&messages::SCRIPT, &call).await.map(drop)
                     }
                     OpenRedis::Cluster(cluster) => cluster.write_message(&key, &arguments).await,
                 }
@@ -97,7 +96,7 @@ impl RedisSink {
         let configured = &self.options.servers;
         let servers = configured.iter().chain(&self.masters);
         let connection = connect_any(&self.options, servers, asked.as_deref()).await?;
-        if connection.is_in_cluster().await? {
+        if connection.is_in_cluster {
             *asked = Some(connection.server.to_string());
             let cluster = RedisCluster::open(&self.options, &connection).await?;
             return Ok(OpenRedis::Cluster(Box::new(cluster)));
@@ -108,7 +107,8 @@ impl RedisSink {
                 connection.server
             )));
         }
-        let cursors = connection.cursors(&self.options.cursors_key()).await?;
+        let key = self.options.cursors_key();
+        let cursors = parse_cursors(&key, connection.call(&read_cursors(&key)).await?)?;
         Ok(OpenRedis::Server {
             connection,
             cursors,
@@ -145,27 +145,27 @@ impl RedisSink {
         cursors: &Cursors,
     ) -> Result<(), SinkError> {
         let moved = moved_cursors(stored, cursors);
-        let mut call = self.script.prepare_invoke();
-        call.key(self.options.cursors_key());
-        call.arg(&self.options.prefix)
-            .arg(now_ms().to_string())
-            .arg(moved.len());
+        let mut call = self.call(now_ms(), moved.len());
         for (shard, next) in &moved {
             let seen = stored.get(shard).map(u64::to_string);
-            call.arg(shard).arg(seen.unwrap_or_default()).arg(*next);
+            call = call.with([shard, &seen.unwrap_or_default(), &next.to_string()]);
         }
         for &of in newest {
-            call.arg(RedisRow::new(of, self.options.ttl).arguments());
+            call = call.with(RedisRow::new(of, self.options.ttl).arguments());
         }
-        let answer = call.invoke_async(&mut connection.client.clone()).await;
-        let elsewhere: String = answer.map_err(|error| connection.failed(&error))?;
-        if !elsewhere.is_empty() {
-            return Err(SinkError::Retry(format!(
-                "another writer has moved the cursor of {elsewhere}"
-            )));
-        }
+        check_moved(connection.run(&self.script, &call).await?)?;
         stored.extend(moved);
         Ok(())
+    }
+
+    /// A call of `write.lua`, without its `cursor_count` cursors and the positions.
+    fn call(&self, now_ms: i64, cursor_count: usize) -> RedisCommand {
+        let call = self.script.call(&[&self.options.cursors_key()]);
+        call.with([
+            &self.options.prefix,
+            &now_ms.to_string(),
+            &cursor_count.to_string(),
+        ])
     }
 }
 
@@ -219,21 +219,14 @@ impl Sink for RedisSink {
             }
             OpenRedis::Server { connection, .. } => connection,
         };
-        let failed = |error| connection.failed(&error);
-        let mut client = connection.client.clone();
-        let known: u64 = client
-            .hlen(self.options.cursors_key())
-            .await
-            .map_err(failed)?;
+        let count = RedisCommand::new("HLEN").with([self.options.cursors_key()]);
+        let known = connection.call(&count).await?.into_text();
+        let known = known.ok_or_else(|| unexpected("HLEN"))?;
         // Without data, the script of the sink writes nothing. But the call needs the rights to
         // load scripts and to run them by their hash, as the writes of the sink do.
-        let mut call = self.script.prepare_invoke();
-        call.key(self.options.cursors_key());
-        call.arg(&self.options.prefix).arg(0).arg(0);
-        let _empty: String = call.invoke_async(&mut client).await.map_err(failed)?;
+        connection.run(&self.script, &self.call(0, 0)).await?;
         let key = format!("{}{}", self.options.prefix, trial::NAME);
-        let tried = trial::command(&key).query_async(&mut client).await;
-        let _empty: String = tried.map_err(failed)?;
+        connection.call(&trial::command(&key)).await?;
         Ok(format!(
             "the server answers and accepts writes; this sink has cursors of {known} shards there"
         ))

@@ -55,3 +55,22 @@ async fn wrong_redis_credentials_and_missing_rights_are_reported() {
     let error = blocked(&mut with("hunter2-hunter2", "other:")).await;
     assert!(error.contains("rights"), "{error}");
 }
+
+#[tokio::test]
+async fn a_server_with_too_many_clients_is_asked_again_and_no_password_is_blamed() {
+    let mut redis = Redis::prepare(&[]);
+    redis.run();
+    let mut first = sink(&redis);
+    first.open(&[]).await.unwrap();
+    redis.ask_as(&[], &["config", "set", "maxclients", "1"]);
+    let folder = tempfile::tempdir().unwrap();
+    let password = folder.path().join("password");
+    std::fs::write(&password, "hunter2").unwrap();
+    for password in [None, Some(password)] {
+        let mut options = options(&redis);
+        options.user(None, password);
+        // The reset of the socket may overtake the server's text.
+        let refused = RedisSink::new(options).open(&[]).await;
+        assert!(matches!(refused, Err(SinkError::Retry(_))), "{refused:?}");
+    }
+}

@@ -2,16 +2,14 @@
 
 use std::ops::RangeInclusive;
 
-use ::redis::{
-    Cmd, ErrorKind, FromRedisValue, RedisError, RedisResult, Script, ServerErrorKind, ToRedisArgs,
-    Value,
-};
 use futures::future::try_join_all;
 
 use super::scripts::SCRIPTS;
 use super::slots::{SLOTS, slot};
 use crate::redis::RedisOptions;
+use crate::redis::command::{RedisCommand, Script};
 use crate::redis::connection::{RedisConnection, connect};
+use crate::redis::reply::RedisReply;
 use crate::sink::SinkError;
 use crate::stream::RemoteServer;
 
@@ -36,9 +34,9 @@ impl Masters {
         options: &RedisOptions,
         node: &RedisConnection,
     ) -> Result<Self, SinkError> {
-        let (mut client, mut command) = (node.client.clone(), ::redis::cmd("CLUSTER"));
-        let answer: RedisResult<Value> = command.arg("SLOTS").query_async(&mut client).await;
-        let answer = answer.map_err(|error| node.failed(&error))?;
+        let answer = node
+            .call(&RedisCommand::new("CLUSTER").with(["SLOTS"]))
+            .await?;
         let unreadable = || SinkError::Retry(format!("{}: no list of slots", node.server));
         let mut servers: Vec<RemoteServer> = Vec::new();
         let mut owners = vec![None; usize::from(SLOTS)];
@@ -79,54 +77,48 @@ impl Masters {
     }
 
     /// Runs a script. All its keys must be in the same slot.
-    pub(super) async fn run<T: FromRedisValue>(
+    pub(super) async fn run(
         &self,
         script: &Script,
         keys: &[&str],
-        arguments: &[impl ToRedisArgs],
-    ) -> Result<T, SinkError> {
-        let mut command = ::redis::cmd("EVALSHA");
-        command.arg(script.get_hash()).arg(keys.len());
-        command.arg(keys).arg(arguments);
-        self.call(keys[0], &command).await
+        arguments: &[impl AsRef<[u8]>],
+    ) -> Result<RedisReply, SinkError> {
+        self.call(keys[0], &script.call(keys).with(arguments)).await
     }
 
     /// Sends a command to the master of `key`. All keys of the command must be in the same slot.
-    pub(super) async fn call<T: FromRedisValue>(
+    pub(super) async fn call(
         &self,
         key: &str,
-        command: &Cmd,
-    ) -> Result<T, SinkError> {
+        command: &RedisCommand,
+    ) -> Result<RedisReply, SinkError> {
         let slot = slot(key);
         let master = self.owners[usize::from(slot)].map(|index| &self.connections[index]);
         let master = master
             .ok_or_else(|| SinkError::Retry(format!("no master of the cluster has slot {slot}")))?;
-        let answer = command.query_async(&mut master.client.clone()).await;
-        match answer {
-            Err(error) if is(&error, ServerErrorKind::Ask) => {
-                let place = error
-                    .redirect_node()
-                    .and_then(|(at, _)| at.rsplit_once(':'));
-                let place = place.and_then(|(host, port)| Some((host, port.parse().ok()?)));
-                let (host, port) = place.ok_or_else(|| master.failed(&error))?;
-                let importing = master.server.at(host, port);
-                self.ask(&importing, command).await
-            }
-            Err(error) if is(&error, ServerErrorKind::Moved) => Err(SinkError::Retry(format!(
+        let error = match master.client.call(command).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        if let Some((host, port)) = error.after_code("ASK").and_then(redirection) {
+            return self.ask(&master.server.at(host, port), command).await;
+        }
+        Err(match error.after_code("MOVED") {
+            Some(_) => SinkError::Retry(format!(
                 "{}: slot {slot} has moved to another master",
                 master.server
-            ))),
-            answer => answer.map_err(|error| master.failed(&error)),
-        }
+            )),
+            None => master.failed(&error),
+        })
     }
 
     /// Sends a command to a master that is about to get the slot of its key. Such a master may have
     /// no other slot yet, and then there is no connection to it.
-    async fn ask<T: FromRedisValue>(
+    async fn ask(
         &self,
         importing: &RemoteServer,
-        command: &Cmd,
-    ) -> Result<T, SinkError> {
+        command: &RedisCommand,
+    ) -> Result<RedisReply, SinkError> {
         let mut known = self.connections.iter();
         let known = known.find(|master| master.server.to_string() == importing.to_string());
         let new;
@@ -137,48 +129,47 @@ impl Masters {
                 &new
             }
         };
-        let mut both = ::redis::pipe();
-        both.cmd("ASKING").ignore().add_command(command.clone());
-        let answer: RedisResult<(T,)> = both.query_async(&mut master.client.clone()).await;
-        let (answer,) = answer.map_err(|error| master.failed(&error))?;
-        Ok(answer)
+        let asking = RedisCommand::new("ASKING");
+        let reply = master.client.call_in_row(&[&asking, command]).await;
+        reply.map_err(|error| master.failed(&error))
     }
 }
 
 async fn open(options: &RedisOptions, server: &RemoteServer) -> Result<RedisConnection, SinkError> {
     let master = connect(options, server).await?;
-    let loaded = SCRIPTS.load(&mut master.client.clone()).await;
-    loaded.map_err(|error| master.failed(&error))?;
+    SCRIPTS.load(&master).await?;
     Ok(master)
 }
 
-fn is(error: &RedisError, kind: ServerErrorKind) -> bool {
-    error.kind() == ErrorKind::Server(kind)
+/// Parses `SLOT HOST:PORT`.
+fn redirection(text: &str) -> Option<(&str, u16)> {
+    let (host, port) = text.split_once(' ')?.1.rsplit_once(':')?;
+    Some((host, port.parse().ok()?))
 }
 
 /// Parses the answer to `CLUSTER SLOTS`.
-fn parse(answer: &Value) -> Option<Vec<SlotRange>> {
-    let Value::Array(ranges) = answer else {
+fn parse(answer: &RedisReply) -> Option<Vec<SlotRange>> {
+    let RedisReply::Array(ranges) = answer else {
         return None;
     };
-    let range = |range: &Value| {
-        let Value::Array(range) = range else {
+    let range = |range: &RedisReply| {
+        let RedisReply::Array(range) = range else {
             return None;
         };
         let [
-            Value::Int(first),
-            Value::Int(last),
-            Value::Array(master),
+            RedisReply::Integer(first),
+            RedisReply::Integer(last),
+            RedisReply::Array(master),
             ..,
         ] = &range[..]
         else {
             return None;
         };
-        let [host, Value::Int(port), ..] = &master[..] else {
+        let [host, RedisReply::Integer(port), ..] = &master[..] else {
             return None;
         };
         let host = match host {
-            Value::BulkString(host) => String::from_utf8(host.clone()).ok()?,
+            RedisReply::Bytes(host) => String::from_utf8(host.clone()).ok()?,
             _ => String::new(),
         };
         let slots = u16::try_from(*first).ok()?..=u16::try_from(*last).ok()?;
@@ -193,20 +184,21 @@ mod tests {
 
     #[test]
     fn the_masters_and_their_slots_are_read() {
-        let text = |text: &str| Value::BulkString(text.as_bytes().to_vec());
-        let node = |host, port| Value::Array(vec![host, Value::Int(port), text("id")]);
-        let range = |first, last, nodes: Vec<Value>| {
-            let slots = [Value::Int(first), Value::Int(last)];
-            Value::Array(slots.into_iter().chain(nodes).collect())
+        let text = |text: &str| RedisReply::Bytes(text.as_bytes().to_vec());
+        let node =
+            |host, port| RedisReply::Array(vec![host, RedisReply::Integer(port), text("id")]);
+        let range = |first, last, nodes: Vec<RedisReply>| {
+            let slots = [RedisReply::Integer(first), RedisReply::Integer(last)];
+            RedisReply::Array(slots.into_iter().chain(nodes).collect())
         };
-        let answer = Value::Array(vec![
+        let answer = RedisReply::Array(vec![
             range(0, 9, vec![node(text("a"), 1), node(text("replica"), 2)]),
-            range(10, 16383, vec![node(Value::Nil, 3)]),
+            range(10, 16383, vec![node(RedisReply::Nil, 3)]),
         ]);
         let expected = vec![(0..=9, "a".to_owned(), 1), (10..=16383, String::new(), 3)];
         assert_eq!(parse(&answer), Some(expected));
-        assert_eq!(parse(&Value::Okay), None);
-        let beyond = Value::Array(vec![range(0, 70_000, vec![node(text("a"), 1)])]);
+        assert_eq!(parse(&RedisReply::Nil), None);
+        let beyond = RedisReply::Array(vec![range(0, 70_000, vec![node(text("a"), 1)])]);
         assert_eq!(parse(&beyond), None);
     }
 }

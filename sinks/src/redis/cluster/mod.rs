@@ -12,14 +12,14 @@ mod masters;
 mod scripts;
 mod slots;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use futures::future::{try_join, try_join_all};
 
 use self::masters::Masters;
 use self::scripts::SCRIPTS;
 use self::slots::{key_in_slot, slot};
-use super::connection::{RedisConnection, parse_cursors};
+use super::connection::{RedisConnection, check_moved, parse_cursors, read_cursors, unexpected};
 use super::options::expiry;
 use super::positions::{NewestPosition, RedisRow};
 use super::{RedisOptions, messages, trial};
@@ -66,9 +66,7 @@ impl RedisCluster {
         let others = slots.filter_map(|slot| key_in_slot(slot, &options.prefix, &name));
         let keys = [options.cursors_key()].into_iter().chain(others);
         let copies = keys.map(|key| async {
-            let mut command = ::redis::cmd("HGETALL");
-            command.arg(&key);
-            let found: HashMap<String, String> = masters.call(&key, &command).await?;
+            let found = masters.call(&key, &read_cursors(&key)).await?;
             let cursors = parse_cursors(&key, found)?;
             Ok::<_, SinkError>(CursorCopy { key, cursors })
         });
@@ -147,7 +145,7 @@ impl RedisCluster {
             .into_iter()
             .chain(others);
         for key in keys {
-            let _empty: String = self.masters.call(&key, &trial::command(&key)).await?;
+            self.masters.call(&key, &trial::command(&key)).await?;
         }
         Ok(())
     }
@@ -158,7 +156,10 @@ impl RedisCluster {
         key: &str,
         arguments: &[Vec<u8>],
     ) -> Result<(), SinkError> {
-        self.masters.run(&messages::SCRIPT, &[key], arguments).await
+        self.masters
+            .run(&messages::SCRIPT, &[key], arguments)
+            .await?;
+        Ok(())
     }
 
     async fn write_device(&self, row: &RedisRow<'_>, now: &str) -> Result<Written, SinkError> {
@@ -167,7 +168,10 @@ impl RedisCluster {
         let arguments: Vec<&[u8]> = head.into_iter().chain(fields).collect();
         let key = self.options.device_key(&row.device);
         let script = &SCRIPTS.device;
-        let (time, offset, left, region) = self.masters.run(script, &[&key], &arguments).await?;
+        let reply = self.masters.run(script, &[&key], &arguments).await?;
+        let texts = reply.into_texts().and_then(|texts| texts.try_into().ok());
+        let [time, offset, left, region] =
+            texts.ok_or_else(|| unexpected("the script of a device"))?;
         Ok(Written {
             device: row.device.to_string(),
             newest: [time, offset],
@@ -196,7 +200,7 @@ impl RedisCluster {
             let arguments = [&[now.to_owned()][..], devices].concat();
             let keys = [&*map, &versions, &expiry];
             let done = self.masters.run(&SCRIPTS.region, &keys, &arguments);
-            done.await.map(|_: String| ())
+            done.await.map(drop)
         });
         try_join_all(regions).await.map(|_| ())
     }
@@ -205,7 +209,7 @@ impl RedisCluster {
         let key = self.options.device_key(&device.device);
         let left = [device.left.clone()];
         let done = self.masters.run(&SCRIPTS.left, &[&key], &left).await;
-        done.map(|_: String| ())
+        done.map(drop)
     }
 
     async fn move_cursors(&mut self, cursors: &Cursors) -> Result<(), SinkError> {
@@ -222,14 +226,11 @@ impl RedisCluster {
             if arguments.is_empty() {
                 return Ok(());
             }
-            let elsewhere: String = masters
-                .run(&SCRIPTS.cursors, &[&copy.key], &arguments)
-                .await?;
-            if !elsewhere.is_empty() {
-                return Err(SinkError::Retry(format!(
-                    "another writer has moved the cursor of {elsewhere}"
-                )));
-            }
+            check_moved(
+                masters
+                    .run(&SCRIPTS.cursors, &[&copy.key], &arguments)
+                    .await?,
+            )?;
             let next = cursors.iter().map(|(shard, next)| (shard.clone(), *next));
             copy.cursors.extend(next);
             Ok(())

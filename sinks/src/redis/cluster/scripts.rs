@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use ::redis::aio::MultiplexedConnection;
-use ::redis::{RedisResult, Script};
-
+use crate::redis::command::Script;
+use crate::redis::connection::RedisConnection;
 use crate::redis::messages;
+use crate::sink::SinkError;
 
 pub(super) static SCRIPTS: LazyLock<Scripts> = LazyLock::new(|| Scripts {
     device: Script::new(include_str!("device.lua")),
@@ -23,7 +23,7 @@ pub(super) struct Scripts {
 
 impl Scripts {
     /// Loads all scripts into a master, so that later calls need only their hashes.
-    pub(super) async fn load(&self, master: &mut MultiplexedConnection) -> RedisResult<()> {
+    pub(super) async fn load(&self, master: &RedisConnection) -> Result<(), SinkError> {
         let scripts = [
             &self.device,
             &self.region,
@@ -32,7 +32,7 @@ impl Scripts {
             &messages::SCRIPT,
         ];
         for script in scripts {
-            script.load_async(master).await?;
+            master.call(&script.load()).await?;
         }
         Ok(())
     }
