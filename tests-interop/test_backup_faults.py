@@ -81,7 +81,7 @@ def test_the_archive_goes_on_past_a_damaged_object_which_is_found_and_given_up(t
             file.write('[history]\narchive_after = "1s"\n')
         node.start()
         damaged = until(lambda: objects("hel"))[0]
-        until(lambda: node.metric("meridian_history_archived_bytes"))
+        until(lambda: node.metric('meridian_history_archived_bytes{shard="hel"}'))
         node.stop()
         damaged.write_bytes(damaged.read_bytes()[:-9])
         verified = run("backup", "verify", backups)

@@ -54,6 +54,7 @@ use meridian_backup::BackupSchedule;
 use meridian_base::reload::Reloads;
 use meridian_base::secret::Secret;
 use meridian_base::startup::Startup;
+use meridian_base::telemetry::MetricsRecorder;
 use meridian_connectors::running_sinks::Sinks;
 use meridian_fleet::links::ending::ArrivalSearches;
 use meridian_fleet::notifications::Channels;
@@ -63,7 +64,6 @@ use meridian_gateways::http::{HttpProblem, read_small_body};
 use meridian_gateways::listener::AllowedOrigins;
 use meridian_node::node::Node;
 use meridian_thread_safe::ThreadSafe;
-use metrics_exporter_prometheus::PrometheusHandle;
 pub use operate::answers;
 pub use operate::problems::{ClusterProblem, SinkCondition, find_problems};
 pub use routes::openapi_text;
@@ -81,7 +81,7 @@ pub struct Api {
     /// Its sinks.
     pub sinks: Arc<Sinks>,
     /// Renders the metrics.
-    pub metrics: PrometheusHandle,
+    pub metrics: MetricsRecorder,
     /// Has all watched files read again.
     pub reloads: Reloads,
     /// A caller with this token is an admin. Without a way to sign in, only loopback is served.

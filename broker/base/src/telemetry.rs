@@ -4,17 +4,13 @@
 //! requested. Labels are small closed sets, never a client or a device. The exception is
 //! `consumer`, whose few series are made for each scrape with [`render_alone`].
 
-use std::time::Duration;
+mod recorder;
 
 use meridian_geo_engine::AlertKind;
 use metrics::{Counter, Histogram, describe_counter, describe_gauge, describe_histogram};
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+pub use recorder::MetricsRecorder;
 
 use crate::limit_log::Limit;
-
-/// Interval at which the samples of histograms are gathered into their buckets, so that they do not
-/// fill the memory if the metrics are never requested.
-pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// See [`publish_commit`].
 const PUBLISH_COMMIT: &str = "meridian_publish_commit_seconds";
@@ -26,13 +22,6 @@ const AUTH_HTTP_REQUEST: &str = "meridian_auth_http_request_seconds";
 const FLUSH: &str = "meridian_raft_flush_seconds";
 /// See [`certificate_expiry`].
 const CERTIFICATE_EXPIRY: &str = "meridian_certificate_expiry_seconds";
-
-/// Upper bounds of the histograms' buckets, seconds: from a flush to a fast disk to an answer that
-/// comes too late for any caller.
-const BUCKETS_S: [f64; 15] = [
-    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
-    30.0,
-];
 
 /// Kind of a metric.
 #[derive(Debug, Clone, Copy)]
@@ -233,31 +222,22 @@ pub fn begin_sink_at_zero(sink: &str) {
 
 /// Installs the recorder of this process, and describes every metric. A second server in one
 /// process counts into the recorder of the first one, and exports nothing itself.
-pub fn install() -> PrometheusHandle {
-    let buckets = |builder: PrometheusBuilder, name: &str| {
-        builder
-            .set_buckets_for_metric(Matcher::Full(name.to_owned()), &BUCKETS_S)
-            .expect("there are buckets")
-    };
-    let recorder = [PUBLISH_COMMIT, DELIVERY, AUTH_HTTP_REQUEST, FLUSH]
-        .into_iter()
-        .fold(PrometheusBuilder::new(), buckets)
-        .build_recorder();
-    let handle = recorder.handle();
-    let _already_set = metrics::set_global_recorder(recorder);
+pub fn install() -> MetricsRecorder {
+    let recorder = MetricsRecorder::default();
+    let _already_set = metrics::set_global_recorder(recorder.clone());
     describe_all();
     begin_at_zero();
-    handle
+    recorder
 }
 
 /// The text of only those metrics that `measure` sets. They do not reach the installed recorder.
 pub fn render_alone(measure: impl FnOnce()) -> String {
-    let recorder = PrometheusBuilder::new().build_recorder();
+    let recorder = MetricsRecorder::default();
     metrics::with_local_recorder(&recorder, || {
         describe_all();
         measure();
     });
-    recorder.handle().render()
+    recorder.render()
 }
 
 fn describe_all() {

@@ -34,7 +34,6 @@ use meridian_gateways::listener::Listener;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_raft::wait_until_free;
-use metrics_exporter_prometheus::PrometheusHandle;
 use services::{NodeServices, auth_paths};
 pub use shard_threads::start_shard_threads;
 use shard_threads::within;
@@ -131,7 +130,7 @@ impl Server {
         let limits = shared_limits(&config.limits, files_max);
         node.spawn(limits.clone().report_shortages(problems));
         let server = Server {
-            upkeep: tokio::spawn(keep_up(metrics.clone(), memory, activity)),
+            upkeep: tokio::spawn(keep_up(memory, activity)),
             listeners: start_for_clients(config, &keys, &limits, &node.broker)?,
             watcher,
             node,
@@ -144,7 +143,7 @@ impl Server {
     }
 
     /// Serves the API on the HTTP listener, if there is one.
-    fn serve_api(&self, config: &Config, metrics: PrometheusHandle, reloads: Reloads) {
+    fn serve_api(&self, config: &Config, metrics: telemetry::MetricsRecorder, reloads: Reloads) {
         let Some(http) = &self.http else {
             return;
         };
@@ -282,16 +281,11 @@ async fn wait_for_data(data_dir: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Gathers the samples of histograms, and measures the memory and the activity, for ever.
-async fn keep_up(metrics: PrometheusHandle, memory: Arc<Memory>, activity: Arc<ActivityMeter>) {
-    let mut kept_up = Instant::now();
+/// Measures the memory and the activity, for ever.
+async fn keep_up(memory: Arc<Memory>, activity: Arc<ActivityMeter>) {
     loop {
         tokio::time::sleep(memory::POLL_INTERVAL).await;
         memory.measure();
         activity.measure();
-        if kept_up.elapsed() >= telemetry::UPKEEP_INTERVAL {
-            kept_up = Instant::now();
-            metrics.run_upkeep();
-        }
     }
 }
