@@ -10,17 +10,14 @@ use meridian_base::request_headers::RequestHeader;
 use meridian_base::runtime;
 use meridian_http_client::{HttpClient, HttpClientLimits, HttpTarget, OutgoingRequest, reason};
 use meridian_proto::NodeId;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
-use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message as _;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::mpsc;
 
-use super::attribute;
+use super::otlp::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse, InstrumentationScope, Resource,
+    ResourceSpans, ScopeSpans, Span, attribute,
+};
 
 /// Maximum number of spans in one request.
 const BATCH_MAX: usize = 1024;
@@ -75,7 +72,6 @@ impl Exporter {
             client: HttpClient::prepared(receiver, LIMITS)?,
             resource: Resource {
                 attributes: attributes.into_iter().map(attribute).collect(),
-                ..Resource::default()
             },
             failures: LogPace::new(LOGGED_PER_S),
         })
@@ -85,18 +81,12 @@ impl Exporter {
     fn encode(&self, spans: Vec<Span>) -> Vec<u8> {
         let scope = InstrumentationScope {
             name: "meridian".to_owned(),
-            ..InstrumentationScope::default()
         };
         let request = ExportTraceServiceRequest {
-            resource_spans: vec![ResourceSpans {
-                resource: Some(self.resource.clone()),
-                scope_spans: vec![ScopeSpans {
-                    scope: Some(scope),
-                    spans,
-                    ..ScopeSpans::default()
-                }],
-                ..ResourceSpans::default()
-            }],
+            resource_spans: ResourceSpans {
+                resource: self.resource.clone(),
+                scope_spans: ScopeSpans { scope, spans },
+            },
         };
         request.encode_to_vec()
     }

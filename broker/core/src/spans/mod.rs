@@ -8,6 +8,7 @@
 
 mod events;
 mod export;
+mod otlp;
 mod trace;
 
 use std::sync::OnceLock;
@@ -20,9 +21,7 @@ use meridian_base::runtime;
 use meridian_http_client::HttpTarget;
 use meridian_proto::NodeId;
 use meridian_shard::{Effect, event_id, log};
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
-use opentelemetry_proto::tonic::trace::v1::Span;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use otlp::{KIND_CONSUMER, KIND_INTERNAL, Span, attribute};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use trace::{PublicationTrace, TracedPublication};
@@ -220,20 +219,19 @@ impl Spans {
         let end_ns = nanoseconds(since_epoch.unwrap_or_default());
         let own_id = || self.next_id.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         let (id, parent, kind) = if name == RECEIVE {
-            (trace.root, trace.parent, SpanKind::Consumer)
+            (trace.root, trace.parent, KIND_CONSUMER)
         } else {
-            (own_id(), Some(trace.root), SpanKind::Internal)
+            (own_id(), Some(trace.root), KIND_INTERNAL)
         };
         let span = Span {
             trace_id: trace.id.to_vec(),
             span_id: id.to_vec(),
             parent_span_id: parent.map_or_else(Vec::new, |parent| parent.to_vec()),
             name: name.to_owned(),
-            kind: kind.into(),
+            kind,
             start_time_unix_nano: end_ns.saturating_sub(nanoseconds(begun.elapsed())),
             end_time_unix_nano: end_ns,
             attributes: attributes.into_iter().map(attribute).collect(),
-            ..Span::default()
         };
         if self.queue.try_send(span).is_err() {
             export::count_dropped(1);
@@ -243,14 +241,4 @@ impl Spans {
 
 fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-fn attribute((key, value): (&'static str, String)) -> KeyValue {
-    KeyValue {
-        key: key.to_owned(),
-        value: Some(AnyValue {
-            value: Some(any_value::Value::StringValue(value)),
-        }),
-        ..KeyValue::default()
-    }
 }
