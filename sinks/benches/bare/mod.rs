@@ -10,20 +10,31 @@ use futures::future::join_all;
 use meridian_proto::sink;
 use meridian_proto::sink::v1::event::Body;
 use meridian_proto::sink::v1::{OpenRequest, OpenResponse, WriteRequest, WriteResponse};
-use meridian_sinks::grpc::service::event_receiver_client::EventReceiverClient;
-use meridian_sinks::grpc::service::event_receiver_server::{EventReceiver, EventReceiverServer};
 use meridian_sinks::{Event, EventRecord};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rumqttc::v5::mqttbytes::QoS;
 use rumqttc::v5::mqttbytes::v5::Packet;
 use rumqttc::v5::{AsyncClient, Event as MqttEvent, EventLoop};
+use service::event_receiver_client::EventReceiverClient;
+use service::event_receiver_server::{EventReceiver, EventReceiverServer};
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
 use tokio_postgres::types::{ToSql, Type};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
 use super::{BATCH, WEBHOOK_BATCH, as_json, rate};
+
+#[allow(
+    unreachable_pub,
+    dead_code,
+    clippy::all,
+    clippy::pedantic,
+    reason = "generated"
+)]
+mod service {
+    include!("../../../proto/generated/service/meridian.sink.v1.rs");
+}
 
 /// Writes lines to a file, with a flush after each batch.
 pub(super) fn file(path: &Path, events: &[EventRecord]) -> f64 {

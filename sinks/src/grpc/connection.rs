@@ -2,42 +2,47 @@
 //! new one begins with `Open`, because a restarted receiver may have lost its last events and must
 //! report its cursors again.
 
-use std::error::Error as _;
-use std::future::{Ready, ready};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use h2::client::SendRequest;
+use hyper::header::{AUTHORIZATION, HeaderValue};
+use hyper::http::uri::PathAndQuery;
+use hyper::{Request, Uri};
 use meridian_proto::sink::v1::{OpenRequest, OpenResponse, WriteResponse};
+use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::client::Grpc;
-use tonic::codegen::Service;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
-use ureq::http::Uri;
-use ureq::http::uri::PathAndQuery;
+use tokio::task::JoinHandle;
 
 use super::GrpcOptions;
-use super::codec::WriteCodec;
-use super::service::event_receiver_client::EventReceiverClient;
+use super::call::{GrpcStatus, PERMISSION_DENIED, UNAUTHENTICATED, UNIMPLEMENTED, call};
 use crate::sink::SinkError;
 use crate::stream::{RemoteStream, read_secret};
 
 /// The protocol that TLS must negotiate (ALPN).
 const HTTP_2: &[u8] = b"h2";
-/// The path of the call `Write`.
+/// The paths of the calls.
+const OPEN: &str = "/meridian.sink.v1.EventReceiver/Open";
 const WRITE: &str = "/meridian.sink.v1.EventReceiver/Write";
+/// Longest list of headers in a response.
+const HEADER_BYTES_MAX: u32 = 16 << 10;
 
 pub(super) struct GrpcConnection {
-    client: EventReceiverClient<Channel>,
-    /// Sends the requests that are encoded already, over the same connection.
-    writer: Grpc<Channel>,
-    token: Option<MetadataValue<Ascii>>,
+    sender: SendRequest<Bytes>,
+    task: JoinHandle<()>,
+    token: Option<HeaderValue>,
     broken: Broken,
     options: GrpcOptions,
+}
+
+impl Drop for GrpcConnection {
+    fn drop(&mut self) {
+        // Without this, a server that hangs would keep the socket open until it responds.
+        self.task.abort();
+    }
 }
 
 impl GrpcConnection {
@@ -46,7 +51,7 @@ impl GrpcConnection {
         let token = token
             .map(|token| format!("Bearer {token}").parse())
             .transpose();
-        let mut token: Option<MetadataValue<Ascii>> = token.map_err(|_| {
+        let mut token: Option<HeaderValue> = token.map_err(|_| {
             SinkError::Blocked(
                 "token_file: the token has characters that an HTTP header must not contain".into(),
             )
@@ -54,90 +59,76 @@ impl GrpcConnection {
         if let Some(token) = &mut token {
             token.set_sensitive(true);
         }
-        let stream = options.server.connect_for(&[HTTP_2]).await?;
-        let endpoint = Endpoint::from(options.origin.clone());
-        let endpoint = endpoint
-            .user_agent(concat!("meridian/", env!("CARGO_PKG_VERSION")))
-            .map_err(|error| SinkError::Retry(error.to_string()))?;
         let broken = Broken::default();
         let stream = Noting {
-            stream,
+            stream: options.server.connect_for(&[HTTP_2]).await?,
             broken: Arc::clone(&broken),
         };
-        let channel = endpoint.connect_with_connector(Once(Some(stream))).await;
-        let channel =
-            channel.map_err(|error| SinkError::Retry(format!("{}: {error}", options.server)))?;
+        let mut settings = h2::client::Builder::new();
+        settings
+            .enable_push(false)
+            .max_header_list_size(HEADER_BYTES_MAX);
+        let opened = settings.handshake(stream).await;
+        let (sender, connection) =
+            opened.map_err(|error| failed(options, &broken, &error.into()))?;
+        let task = tokio::spawn(async {
+            if let Err(error) = connection.await {
+                // A call that waits gets the error, too.
+                tracing::debug!(%error, "Lost the connection to the receiver");
+            }
+        });
         Ok(GrpcConnection {
-            writer: Grpc::new(channel.clone()),
-            client: EventReceiverClient::new(channel),
+            sender,
+            task,
             token,
             broken,
             options: options.clone(),
         })
     }
 
-    pub(super) async fn ask(&mut self, request: OpenRequest) -> Result<OpenResponse, SinkError> {
-        let request = self.request(request);
-        let answer = self.client.open(request).await;
-        answer
-            .map(tonic::Response::into_inner)
-            .map_err(|status| self.failed(&status))
+    pub(super) async fn ask(&self, request: OpenRequest) -> Result<OpenResponse, SinkError> {
+        self.call(OPEN, request.encode_to_vec()).await
     }
 
-    /// Sends an encoded `WriteRequest`.
-    pub(super) async fn write(&mut self, request: Vec<u8>) -> Result<WriteResponse, SinkError> {
-        let request = self.request(request);
-        let is_ready = self.writer.ready().await;
-        is_ready.map_err(|error| self.failed(&Status::from_error(error.into())))?;
-        let path = PathAndQuery::from_static(WRITE);
-        let answer = self.writer.unary(request, path, WriteCodec).await;
-        answer
-            .map(tonic::Response::into_inner)
-            .map_err(|status| self.failed(&status))
+    /// Sends an encoded `WriteRequest`, so that the sink need not copy each event into a generated
+    /// type.
+    pub(super) async fn write(&self, request: Vec<u8>) -> Result<WriteResponse, SinkError> {
+        self.call(WRITE, request).await
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.set_timeout(self.options.timeout);
+    async fn call<T: Message + Default>(
+        &self,
+        path: &'static str,
+        message: Vec<u8>,
+    ) -> Result<T, SinkError> {
+        let mut uri = self.options.origin.clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let mut request = Request::post(Uri::from_parts(uri).expect("the origin has a host"));
         if let Some(token) = &self.token {
-            request
-                .metadata_mut()
-                .insert("authorization", token.clone());
+            request = request.header(AUTHORIZATION, token);
         }
-        request
+        let request = request.body(message).expect("all parts are checked");
+        let answer = call(self.sender.clone(), request, self.options.timeout).await;
+        answer.map_err(|status| failed(&self.options, &self.broken, &status))
     }
+}
 
-    /// Maps a failed call to an error. It is `Blocked` where a retry does not help: credentials,
-    /// and a server without the event service.
-    fn failed(&self, status: &Status) -> SinkError {
-        let broken = self
-            .broken
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        if let Some(error) = broken {
-            return self.options.server.failed(&error);
-        }
-        let mut message = format!(
-            "{}: {:?}: {}",
-            self.options.server,
-            status.code(),
-            status.message()
-        );
-        let mut cause = status.source();
-        while let Some(inner) = cause {
-            message = format!("{message}: {inner}");
-            cause = inner.source();
-        }
-        match status.code() {
-            Code::Unauthenticated | Code::PermissionDenied => SinkError::Blocked(format!(
-                "{message}; set the credentials of this broker with token_file, or with cert and key"
-            )),
-            Code::Unimplemented => SinkError::Blocked(format!(
-                "{message}; the server must implement meridian.sink.v1.EventReceiver"
-            )),
-            _ => SinkError::Retry(message),
-        }
+/// Maps a failed call to an error. It is `Blocked` where a retry does not help: credentials, and a
+/// server without the event service.
+fn failed(options: &GrpcOptions, broken: &Broken, status: &GrpcStatus) -> SinkError {
+    let broken = broken.lock().unwrap_or_else(PoisonError::into_inner).take();
+    if let Some(error) = broken {
+        return options.server.failed(&error);
+    }
+    let message = format!("{}: {status}", options.server);
+    match status.code {
+        UNAUTHENTICATED | PERMISSION_DENIED => SinkError::Blocked(format!(
+            "{message}; set the credentials of this broker with token_file, or with cert and key"
+        )),
+        UNIMPLEMENTED => SinkError::Blocked(format!(
+            "{message}; the server must implement meridian.sink.v1.EventReceiver"
+        )),
+        _ => SinkError::Retry(message),
     }
 }
 
@@ -189,23 +180,5 @@ impl AsyncWrite for Noting {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-}
-
-/// A connector that returns the one open connection.
-struct Once(Option<Noting>);
-
-impl Service<Uri> for Once {
-    type Response = TokioIo<Noting>;
-    type Error = io::Error;
-    type Future = Ready<io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let closed = || io::Error::new(io::ErrorKind::NotConnected, "the connection is closed");
-        ready(self.0.take().map(TokioIo::new).ok_or_else(closed))
     }
 }

@@ -78,7 +78,7 @@ impl Sink for GrpcSink {
         self.open = None;
         // Left over if the disk was full. The receiver does not ask for them again.
         self.store_skipped(0).await?;
-        let mut connection = GrpcConnection::open(&self.options).await?;
+        let connection = GrpcConnection::open(&self.options).await?;
         let answer = connection
             .ask(OpenRequest {
                 sink: self.options.sink.clone(),
@@ -166,7 +166,7 @@ impl Sink for GrpcSink {
     }
 
     async fn test(&self) -> Result<String, SinkError> {
-        let mut connection = GrpcConnection::open(&self.options).await?;
+        let connection = GrpcConnection::open(&self.options).await?;
         let request = OpenRequest {
             sink: self.options.sink.clone(),
             shards: Vec::new(),

@@ -13,11 +13,22 @@ use meridian_proto::sink::v1::{
     OpenRequest, OpenResponse, Refusal, WriteRequest, WriteResponse, event,
 };
 use meridian_sinks::Cursors;
-use meridian_sinks::grpc::service::event_receiver_server::{EventReceiver, EventReceiverServer};
+use service::event_receiver_server::{EventReceiver, EventReceiverServer};
 use tokio::runtime::Runtime;
 use tonic::{Code, Request, Response, Status};
 
 use crate::support::process::free_port;
+
+#[allow(
+    unreachable_pub,
+    dead_code,
+    clippy::all,
+    clippy::pedantic,
+    reason = "generated"
+)]
+mod service {
+    include!("../../../proto/generated/service/meridian.sink.v1.rs");
+}
 
 /// The data of a receiver.
 #[derive(Debug, Clone, Default)]
