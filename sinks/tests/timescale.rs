@@ -360,8 +360,8 @@ async fn a_server_that_is_killed_and_frozen_midstream_has_every_event_once() {
     pipeline.stop().await;
 }
 
-#[tokio::test]
-async fn tls_is_verified() {
+/// A server with a certificate for `localhost`, and the file of that certificate.
+fn start_with_tls() -> (Postgres, std::path::PathBuf) {
     let mut postgres = Postgres::prepare();
     let signed = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let certificate = postgres.put("server.crt", &signed.cert.pem());
@@ -370,6 +370,40 @@ async fn tls_is_verified() {
     postgres.option(&format!("ssl_cert_file={}", certificate.display()));
     postgres.option(&format!("ssl_key_file={}", key.display()));
     postgres.run();
+    (postgres, certificate)
+}
+
+#[tokio::test]
+async fn a_login_with_a_password_is_bound_to_the_certificate() {
+    let (postgres, certificate) = start_with_tls();
+    postgres.query("create role bound superuser login password 'secret'");
+    let rules =
+        "hostssl all bound all scram-sha-256\nhost all all all trust\nlocal all all trust\n";
+    std::fs::write(postgres.query("show hba_file"), rules).unwrap();
+    postgres.query("select pg_reload_conf()");
+    // With `require`, the client refuses a login without the binding, also one that is trusted
+    // because the server has not read the rules yet.
+    let url = format!(
+        "postgres://bound@localhost:{}/meridian?sslmode=require&channel_binding=require",
+        postgres.port
+    );
+    let mut options = TimescaleOptions::new("history", &url, Some(&certificate)).unwrap();
+    options
+        .password_file(postgres.put("password", "secret"))
+        .unwrap();
+    let pipeline = Pipeline::start(
+        "history",
+        TimescaleSink::new(options),
+        Logs::of([("s", 3)]),
+        quick(),
+    );
+    until(|| pipeline.status().written == 3).await;
+    pipeline.stop().await;
+}
+
+#[tokio::test]
+async fn tls_is_verified() {
+    let (postgres, certificate) = start_with_tls();
     let at = |host: &str| {
         let url = format!(
             "postgres://meridian@{host}:{}/meridian?sslmode=require",

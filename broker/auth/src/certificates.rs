@@ -11,13 +11,13 @@ use meridian_base::clock::wall_ms;
 use meridian_base::reload::{self, FileStates};
 use meridian_base::telemetry;
 use meridian_raft::pem_mistake;
+use meridian_x509::{Certificate, Validity};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-use x509_parser::certificate::X509Certificate;
 
-use crate::tls::{ListenerTls, ListenerTlsError, Validity};
+use crate::tls::{ListenerTls, ListenerTlsError};
 
 const DAY_S: i64 = 86_400;
 /// A certificate that expires within this time is warned of. One that lives for less than four
@@ -153,12 +153,15 @@ impl Certificates {
             is_replaced: false,
         };
         // Each certificate of the chain is needed.
-        let first_to_end = chain.iter().map(Validity::of).min_by_key(|its| its.until_s);
+        let first_to_end = chain
+            .iter()
+            .map(|one| one.validity)
+            .min_by_key(|its| its.until_s);
         // While an authority is being replaced, the file has the old one, too.
-        let issuer = chain.last().map(|last| last.issuer().as_raw());
-        let is_issuer = |other: &&X509Certificate<'_>| Some(other.subject().as_raw()) == issuer;
-        let issuers = authorities.iter().filter(is_issuer).map(Validity::of);
-        let all = authorities.iter().map(Validity::of);
+        let issuer = chain.last().map(|last| last.issuer);
+        let is_issuer = |other: &&Certificate<'_>| Some(other.subject) == issuer;
+        let issuers = authorities.iter().filter(is_issuer).map(|one| one.validity);
+        let all = authorities.iter().map(|one| one.validity);
         let last_to_end =
             (issuers.max_by_key(|its| its.until_s)).or_else(|| all.max_by_key(|its| its.until_s));
         let (Some(own), Some(trusted)) = (first_to_end, last_to_end) else {
@@ -279,12 +282,11 @@ fn read_pem(file: &Path) -> Result<Vec<CertificateDer<'static>>, ListenerTlsErro
 fn parse_all<'a>(
     file: &Path,
     certificates: &'a [CertificateDer<'static>],
-) -> Result<Vec<X509Certificate<'a>>, ListenerTlsError> {
-    let parse = |certificate: &'a CertificateDer<'static>| {
-        let parsed = x509_parser::parse_x509_certificate(certificate);
-        parsed.map(|(_, certificate)| certificate)
-    };
-    let parsed: Result<Vec<_>, _> = certificates.iter().map(parse).collect();
+) -> Result<Vec<Certificate<'a>>, ListenerTlsError> {
+    let parsed: Result<Vec<_>, _> = certificates
+        .iter()
+        .map(|one| Certificate::parse(one))
+        .collect();
     parsed.map_err(|error| unusable(file, &error))
 }
 

@@ -5,16 +5,17 @@
 //! done in transactions, and settings, temporary tables and prepared statements end with them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{Host, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, IsolationLevel, NoTls, Transaction};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::TimescaleOptions;
 use super::failure::sink_error;
+use super::tls::PostgresTls;
 use crate::http::refuse_metadata_address;
 use crate::sink::SinkError;
 use crate::stream::{read_secret, resolve};
@@ -108,7 +109,7 @@ pub(super) async fn connect(options: &TimescaleOptions) -> Result<PostgresConnec
                 .await
                 .map(|(client, c)| drive(client, c, timeout)),
             Some(tls) => {
-                let tls = MakeRustlsConnect::new(tls.clone());
+                let tls = PostgresTls(Arc::new(tls.clone()));
                 server
                     .connect(tls)
                     .await

@@ -15,6 +15,7 @@ mod options;
 mod rows;
 mod schema;
 mod sink;
+mod tls;
 mod trial;
 mod write;
 

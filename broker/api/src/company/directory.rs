@@ -12,6 +12,7 @@ use meridian_config::{GroupSource, LdapConfig, LdapServer, comparable_dn};
 use meridian_sinks::first_success;
 use tokio::net::TcpStream;
 
+use super::directory_tls::encrypt;
 use super::{CompanyError, CompanyUser, is_name};
 
 const MEMBER_OF: &str = "memberOf";
@@ -210,13 +211,17 @@ async fn connect_to(
     server: &LdapServer,
     address: SocketAddr,
 ) -> Result<(LdapConnAsync, Ldap), DirectoryError> {
-    let stream = TcpStream::connect(address).await?.into_std()?;
-    let mut settings = LdapConnSettings::new().set_std_stream(StdStream::Tcp(stream));
-    if let Some(tls) = server.tls.clone() {
-        // `ldaps://` ignores StartTLS.
-        settings = settings.set_config(tls).set_starttls(true);
-    }
-    Ok(LdapConnAsync::with_settings(settings, &server.url).await?)
+    let tcp = TcpStream::connect(address).await?;
+    // The scheme tells `ldap3` the kind of the socket.
+    let (url, stream) = match server.tls.clone() {
+        Some(tls) => (
+            "ldapi://relay",
+            StdStream::Unix(encrypt(tcp, server, tls).await?.into_std()?),
+        ),
+        None => (&*server.url, StdStream::Tcp(tcp.into_std()?)),
+    };
+    let settings = LdapConnSettings::new().set_std_stream(stream);
+    Ok(LdapConnAsync::with_settings(settings, url).await?)
 }
 
 fn demands_change(Control(_, control): &Control) -> bool {

@@ -6,6 +6,7 @@
 mod attempts;
 mod claims;
 mod directory;
+mod directory_tls;
 pub(crate) mod ldap;
 pub(crate) mod oidc;
 mod provider;

@@ -6,13 +6,11 @@
 use std::sync::Arc;
 
 use meridian_mqtt::text::Text;
+use meridian_x509::{AlternativeName, Certificate};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
-use x509_parser::asn1_rs::Tag;
-use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// The field of a client certificate that names the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,38 +45,23 @@ impl IdentityField {
     /// The user that `certificate` names; `None` if it names none, or not exactly one.
     #[must_use]
     pub fn read(self, certificate: &CertificateDer<'_>) -> Option<Text> {
-        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-        let names: Vec<Option<&[u8]>> = match self {
+        let parsed = Certificate::parse(certificate).ok()?;
+        let names: Vec<Option<&str>> = match self {
             Self::Off => return None,
-            Self::CommonName => {
-                let names = parsed.subject().iter_common_name();
-                let name = names.map(|name| {
-                    let value = name.attr_value();
-                    // The types whose bytes are UTF-8 (RFC 5280 §4.1.2.4).
-                    [Tag::Utf8String, Tag::PrintableString]
-                        .contains(&value.tag())
-                        .then_some(value.data)
-                });
-                name.collect()
-            }
+            Self::CommonName => parsed.common_names().ok()?,
             Self::SanDns | Self::SanUri => {
-                let names = parsed.subject_alternative_name().ok()??;
-                let name = |name: &GeneralName<'_>| matches!(name, GeneralName::Invalid(..));
-                if names.value.general_names.iter().any(name) {
-                    return None;
-                }
-                let names = names.value.general_names.iter();
+                let names = parsed.alternative_names().ok()?.into_iter();
                 names
                     .filter_map(|name| match (self, name) {
-                        (Self::SanDns, GeneralName::DNSName(name))
-                        | (Self::SanUri, GeneralName::URI(name)) => Some(Some(name.as_bytes())),
+                        (Self::SanDns, AlternativeName::Dns(name))
+                        | (Self::SanUri, AlternativeName::Uri(name)) => Some(Some(name)),
                         _ => None,
                     })
                     .collect()
             }
         };
         let [Some(name)] = names[..] else { return None };
-        let name = Text::new(bytes::Bytes::copy_from_slice(name)).ok()?;
+        let name = Text::new(bytes::Bytes::copy_from_slice(name.as_bytes())).ok()?;
         (!name.is_empty()).then_some(name)
     }
 }

@@ -20,6 +20,7 @@ use meridian_base::reload::{self, FileStates};
 use meridian_mqtt::text::Text;
 use meridian_raft::pem_mistake;
 use meridian_thread_safe::ThreadSafe;
+use meridian_x509::{Certificate, RevocationList, Validity};
 use parking_lot::RwLock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -29,7 +30,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 pub use trust::CertificateCheck;
 use trust::{Narrowed, Trust};
-use x509_parser::certificate::X509Certificate;
 
 use crate::listener_kind::ListenerKind;
 
@@ -88,27 +88,6 @@ pub enum ListenerTlsError {
     },
 }
 
-/// Validity period of a certificate, in epoch seconds (RFC 5280 §4.1.2.5).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Validity {
-    /// The first second.
-    pub from_s: i64,
-    /// The last second.
-    pub until_s: i64,
-}
-
-impl Validity {
-    /// Returns the validity period of `certificate`.
-    #[must_use]
-    pub fn of(certificate: &X509Certificate<'_>) -> Self {
-        let validity = certificate.validity();
-        Validity {
-            from_s: validity.not_before.timestamp(),
-            until_s: validity.not_after.timestamp(),
-        }
-    }
-}
-
 /// One listener's TLS, by the current content of its files.
 #[derive(ThreadSafe)]
 pub struct ListenerTls {
@@ -135,9 +114,8 @@ struct LoadedTls {
 impl LoadedTls {
     fn read(files: &ListenerTlsFiles) -> Result<Self, ListenerTlsError> {
         let chain = certificates(&files.cert)?;
-        let (_, leaf) = x509_parser::parse_x509_certificate(&chain[0])
-            .map_err(|error| failed(&files.cert, &error))?;
-        let validity = Validity::of(&leaf);
+        let leaf = Certificate::parse(&chain[0]).map_err(|error| failed(&files.cert, &error))?;
+        let validity = leaf.validity;
         let trust = trust(files)?;
         Ok(LoadedTls {
             validity,
@@ -338,7 +316,8 @@ fn revocations(
     let read = CertificateRevocationListDer::pem_file_iter(path).map_err(wrong)?;
     let mut lists: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
     // The verifier reads only the first list of an issuer.
-    lists.sort_by_cached_key(|list| std::cmp::Reverse(trust::edition(list)));
+    let edition = |list: &[u8]| RevocationList::parse(list).ok().map(|list| list.edition());
+    lists.sort_by_cached_key(|list| std::cmp::Reverse(edition(list)));
     if lists.is_empty() {
         Err(failed(
             path,

@@ -12,13 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime::wall_ms;
+use meridian_x509::{Certificate, RevocationList};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use x509_parser::prelude::{
-    CertificateRevocationList, FromDer as _, RevokedCertificate, X509Certificate, X509Name,
-};
 
-use super::{ListenerTls, Validity};
+use super::ListenerTls;
 
 /// The rules for client certificates, from one reading of the files.
 pub(super) struct Trust {
@@ -88,9 +86,8 @@ impl Trust {
             return true;
         };
         let may_be_listed = |certificate: &CertificateDer<'_>| {
-            let parsed = X509Certificate::from_der(certificate);
-            parsed.map_or(true, |(_, parsed)| {
-                let identity = hash(parsed.issuer(), parsed.raw_serial());
+            Certificate::parse(certificate).map_or(true, |parsed| {
+                let identity = hash(parsed.issuer, parsed.serial);
                 listed.binary_search(&identity).is_ok()
             })
         };
@@ -118,27 +115,21 @@ impl Trust {
     }
 }
 
-/// Returns a value that is higher for a later list of the same issuer; `None` if `list` cannot be
-/// read.
-pub(super) fn edition(list: &[u8]) -> Option<impl Ord + use<>> {
-    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
-    Some((list.last_update().timestamp(), list.crl_number().cloned()))
-}
-
 /// Returns the hashes of the certificates on `list`; `None` if it cannot be read.
 fn listed_by(list: &[u8]) -> Option<Vec<u64>> {
-    let (_, list) = CertificateRevocationList::from_der(list).ok()?;
-    let revoked = list.iter_revoked_certificates();
-    let identity = |revoked: &RevokedCertificate<'_>| hash(list.issuer(), revoked.raw_serial());
-    Some(revoked.map(identity).collect())
+    let list = RevocationList::parse(list).ok()?;
+    Some(
+        list.serials
+            .iter()
+            .map(|serial| hash(list.issuer, serial))
+            .collect(),
+    )
 }
 
-/// Hashes the fields that identify a certificate (RFC 5280 §4.1.2.2). The zeros that DER puts in
-/// front of some serial numbers do not count.
-fn hash(issuer: &X509Name<'_>, serial: &[u8]) -> u64 {
-    let zeros = serial.iter().take_while(|byte| **byte == 0).count();
+/// Hashes the fields that identify a certificate (RFC 5280 §4.1.2.2).
+fn hash(issuer: &[u8], serial: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
-    (issuer.as_raw(), &serial[zeros..]).hash(&mut hasher);
+    (issuer, serial).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -146,8 +137,7 @@ fn hash(issuer: &X509Name<'_>, serial: &[u8]) -> u64 {
 /// which its leaf has expired. Clients may also send expired certificates that no path needs.
 fn next_expiry_ms(chain: &[CertificateDer<'_>], now_ms: i64) -> i64 {
     let expiry_ms = |(place, certificate): (usize, &CertificateDer<'_>)| {
-        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-        let expiry_ms = (Validity::of(&parsed).until_s + 1) * 1000;
+        let expiry_ms = (Certificate::parse(certificate).ok()?.validity.until_s + 1) * 1000;
         (place == 0 || expiry_ms > now_ms).then_some(expiry_ms)
     };
     let expiries = chain.iter().enumerate().filter_map(expiry_ms);

@@ -5,18 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use meridian_auth::tls::Validity;
 use meridian_base::clock::wall_ms;
 use meridian_cluster::ClusterOptions;
 use meridian_gateways::listener::is_loopback_name;
+use meridian_x509::{AlternativeName, Certificate};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{CertificateError, RootCertStore};
-use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
 
 use super::Review;
 use crate::Config;
@@ -46,12 +44,11 @@ impl Review {
             let chain = read_pem(&files.cert);
             let leaf = chain.as_ref().ok().and_then(|chain| chain.first());
             // The check before this review has reported a file that cannot be used.
-            let Some(Ok((_, leaf))) = leaf.map(|leaf| x509_parser::parse_x509_certificate(leaf))
-            else {
+            let Some(Ok(leaf)) = leaf.map(|leaf| Certificate::parse(leaf)) else {
                 continue;
             };
             let (key, file) = (format!("{}.cert", listener.section()), files.cert.display());
-            let from_s = Validity::of(&leaf).from_s;
+            let from_s = leaf.validity.from_s;
             if from_s > wall_ms().div_euclid(1000) {
                 let detail = format!(
                     "{file} is not valid before {}, so clients will refuse it: check the clock of this machine",
@@ -141,16 +138,16 @@ fn date(epoch_s: u64) -> humantime::Rfc3339Timestamp {
 }
 
 /// Whether a certificate has names, and all of them mean the client's own machine.
-fn is_only_for_loopback(certificate: &X509Certificate<'_>) -> bool {
-    let is_own = |name: &GeneralName<'_>| match *name {
-        GeneralName::DNSName(name) => name.parse().is_ok_and(|name| is_loopback_name(&name)),
-        GeneralName::IPAddress(bytes) => {
+fn is_only_for_loopback(certificate: &Certificate<'_>) -> bool {
+    let is_own = |name: &AlternativeName<'_>| match *name {
+        AlternativeName::Dns(name) => name.parse().is_ok_and(|name| is_loopback_name(&name)),
+        AlternativeName::IpAddress(bytes) => {
             let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
             let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
             address.is_ok_and(|address| address.is_loopback())
         }
         _ => false,
     };
-    let names = certificate.subject_alternative_name().ok().flatten();
-    names.is_some_and(|names| names.value.general_names.iter().all(is_own))
+    let names = certificate.alternative_names().unwrap_or_default();
+    !names.is_empty() && names.iter().all(is_own)
 }
