@@ -1,6 +1,7 @@
 //! Compares the rows that pyarrow reads with the JSON of the same events.
 
 mod corrections;
+mod encodings;
 mod messages;
 
 use std::collections::BTreeMap;

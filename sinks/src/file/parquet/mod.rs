@@ -3,9 +3,18 @@
 //! `spool ─► **parquet** ─► partial file ─► flush ─► rename`. The same spool gives the same files,
 //! so a conversion that a kill interrupted can be repeated. Row groups are written as they fill, so
 //! that a large spool does not need much memory.
+//!
+//! The numbers of fields and constants in these modules are those of
+//! <https://github.com/apache/parquet-format/blob/master/src/main/thrift/parquet.thrift>. The tests
+//! read the files with pyarrow and with the crate `parquet`.
 
+mod footer;
 mod object_name;
+mod pages;
+mod schema;
 mod table;
+mod thrift;
+mod values;
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};

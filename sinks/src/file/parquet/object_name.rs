@@ -4,13 +4,11 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use ::parquet::file::reader::{FileReader as _, SerializedFileReader};
-use ::parquet::file::statistics::Statistics;
 use jiff::Timestamp;
 use meridian_files::durable::error_at;
 use ring::digest;
 
-use super::split_name;
+use super::{footer, split_name};
 use crate::hex::hex;
 
 /// Returns a name such as `positions-20261221T100000Z-20261221T101459Z-5f0c1d2e9a7b3c44.parquet`:
@@ -28,8 +26,8 @@ pub(in crate::file) fn object_name(path: &Path) -> io::Result<String> {
         .and_then(split_name)
         .ok_or_else(|| invalid("is not a file of events".to_owned()))?;
     let unreadable = |error: io::Error| error_at(path, &error);
-    let reader = SerializedFileReader::new(File::open(path).map_err(unreadable)?);
-    let reader = reader.map_err(|error| invalid(error.to_string()))?;
+    let footer = File::open(path).and_then(|mut file| footer::read(&mut file));
+    let footer = footer.map_err(unreadable)?;
     // In the table of messages, the column `time` has the time of receipt. Figures have no such
     // time, so their name tells their periods.
     let column = match table {
@@ -37,28 +35,11 @@ pub(in crate::file) fn object_name(path: &Path) -> io::Result<String> {
         "figures" => "starts",
         _ => "received",
     };
-    let (first, last) =
-        range_of(&reader, column).ok_or_else(|| invalid("has no times of events".to_owned()))?;
+    let (first, last) = footer::range_of(&footer, column)
+        .ok_or_else(|| invalid("has no times of events".to_owned()))?;
     let (first, last) = (basic_time(first), basic_time(last));
     let hash = hash(path).map_err(unreadable)?;
     Ok(format!("{table}-{first}-{last}-{hash}.parquet"))
-}
-
-/// The smallest and the largest value of a column of times, epoch milliseconds.
-fn range_of(reader: &SerializedFileReader<File>, name: &str) -> Option<(i64, i64)> {
-    let mut range: Option<(i64, i64)> = None;
-    for group in reader.metadata().row_groups() {
-        let mut columns = group.columns().iter();
-        let column = columns.find(|column| column.column_path().string() == name)?;
-        let Some(Statistics::Int64(values)) = column.statistics() else {
-            return None;
-        };
-        let (first, last) = (*values.min_opt()?, *values.max_opt()?);
-        range = Some(range.map_or((first, last), |range| {
-            (range.0.min(first), range.1.max(last))
-        }));
-    }
-    range
 }
 
 /// Formats a time without characters that need quotes in a shell or a URL.

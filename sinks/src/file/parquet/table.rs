@@ -1,123 +1,28 @@
 //! Turns the rows of one table into a Parquet file.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use ::parquet::basic::{Compression, ZstdLevel};
-use ::parquet::column::writer::ColumnWriter;
-use ::parquet::data_type::ByteArray;
-use ::parquet::errors::ParquetError;
-use ::parquet::file::properties::WriterProperties;
-use ::parquet::file::writer::SerializedFileWriter;
-use ::parquet::schema::parser::parse_message_type;
-use meridian_events::columns::{Column, ColumnPresence, ColumnType, ColumnValue, Columns};
-use meridian_events::json;
+use meridian_events::columns::Columns;
 use meridian_events::tables::EventTable;
 use meridian_files::access::{copy_access, private};
+
+use super::footer;
+use super::pages::PageWriter;
+use super::thrift::Thrift;
+use super::values::ColumnValues;
 
 /// Rows in one row group, which is the part of a file that is held in memory.
 const GROUP_ROWS: usize = 50_000;
 /// Size of the rows after which a row group ends, too: messages can be large.
 const GROUP_BYTES: usize = 64 << 20;
 
-/// Returns the declaration of a column. Of the single values, only texts are ever `required`.
-fn declaration(column: &Column) -> String {
-    let name = column.name;
-    match column.kind {
-        ColumnType::Text if column.presence == ColumnPresence::Required => {
-            format!("required binary {name} (STRING);")
-        }
-        ColumnType::Text => format!("optional binary {name} (STRING);"),
-        ColumnType::Texts => format!(
-            "required group {name} (LIST) {{ repeated group list {{ required binary element (STRING); }} }}"
-        ),
-        ColumnType::Bytes | ColumnType::Payload => format!("optional binary {name};"),
-        ColumnType::Count | ColumnType::Integer => format!("optional int64 {name};"),
-        ColumnType::Time => format!("optional int64 {name} (TIMESTAMP(MILLIS,true));"),
-        ColumnType::Number => format!("optional double {name};"),
-        ColumnType::Boolean => format!("optional boolean {name};"),
-        ColumnType::Json
-        | ColumnType::Properties
-        | ColumnType::Fix
-        | ColumnType::Fence
-        | ColumnType::Vehicle
-        | ColumnType::Alert => {
-            format!("optional binary {name} (JSON);")
-        }
-    }
-}
-
-/// The values of one column in a row group. The type of the column decides which list has them.
-#[derive(Default)]
-struct ColumnChunk {
-    binaries: Vec<ByteArray>,
-    integers: Vec<i64>,
-    numbers: Vec<f64>,
-    booleans: Vec<bool>,
-    /// 1 for a value; 0 for null and for an empty list.
-    definitions: Vec<i16>,
-    /// Only for lists: 0 begins the next row.
-    repetitions: Vec<i16>,
-}
-
-impl ColumnChunk {
-    fn push(&mut self, value: Option<ColumnValue<'_>>) {
-        let value = value.filter(|value| match *value {
-            ColumnValue::Number(number) => number.is_finite(),
-            ColumnValue::Count(count) => i64::try_from(count).is_ok(),
-            _ => true,
-        });
-        let Some(value) = value else {
-            return self.definitions.push(0);
-        };
-        match value {
-            ColumnValue::Texts(texts) => return self.push_list(texts),
-            ColumnValue::Text(text) | ColumnValue::Json(text) => self.binaries.push(text.into()),
-            ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => {
-                self.binaries.push(bytes.clone().into());
-            }
-            ColumnValue::Count(count) => self.integers.push(count.cast_signed()),
-            ColumnValue::Integer(number) | ColumnValue::Time(number) => self.integers.push(number),
-            ColumnValue::Number(number) => self.numbers.push(number),
-            ColumnValue::Boolean(is_set) => self.booleans.push(is_set),
-            ColumnValue::Properties(_)
-            | ColumnValue::Fix(_)
-            | ColumnValue::Fence(_)
-            | ColumnValue::Vehicle(_)
-            | ColumnValue::Alert(_) => {
-                self.binaries.push(json::of_value(value).into());
-            }
-        }
-        self.definitions.push(1);
-    }
-
-    fn push_list(&mut self, texts: &[String]) {
-        self.repetitions.push(0);
-        if texts.is_empty() {
-            self.definitions.push(0);
-        }
-        for (at, text) in texts.iter().enumerate() {
-            self.push(Some(ColumnValue::Text(text)));
-            self.repetitions.extend((at > 0).then_some(1));
-        }
-    }
-
-    /// The writer ignores the levels that its column does not have.
-    fn write(self, out: &mut ColumnWriter<'_>) -> Result<usize, ParquetError> {
-        let levels = Some(&self.definitions[..]);
-        match out {
-            ColumnWriter::ByteArrayColumnWriter(out) => {
-                let repetitions = Some(&self.repetitions[..]).filter(|all| !all.is_empty());
-                out.write_batch(&self.binaries, levels, repetitions)
-            }
-            ColumnWriter::Int64ColumnWriter(out) => out.write_batch(&self.integers, levels, None),
-            ColumnWriter::DoubleColumnWriter(out) => out.write_batch(&self.numbers, levels, None),
-            ColumnWriter::BoolColumnWriter(out) => out.write_batch(&self.booleans, levels, None),
-            _ => unreachable!("`declaration` has no other type"),
-        }
-    }
+/// The part of a file that is written.
+struct WrittenGroups {
+    pages: PageWriter<File>,
+    rows: usize,
+    groups: Vec<Thrift>,
 }
 
 /// A Parquet file that gets its final name only after it is complete and flushed.
@@ -125,9 +30,9 @@ pub(super) struct TableFile<R: 'static> {
     table: &'static EventTable<R>,
     path: PathBuf,
     /// Created with the first row group.
-    writer: Option<SerializedFileWriter<File>>,
+    written: Option<WrittenGroups>,
     /// The next row group, by column.
-    chunks: Vec<ColumnChunk>,
+    chunks: Vec<ColumnValues>,
     rows: usize,
     /// Encoded size of these rows.
     bytes: usize,
@@ -139,8 +44,8 @@ impl<R: Columns + prost::Message> TableFile<R> {
         TableFile {
             table,
             path,
-            writer: None,
-            chunks: columns.map(|_| ColumnChunk::default()).collect(),
+            written: None,
+            chunks: columns.map(ColumnValues::new).collect(),
             rows: 0,
             bytes: 0,
         }
@@ -153,42 +58,46 @@ impl<R: Columns + prost::Message> TableFile<R> {
         self.rows += 1;
         self.bytes += event.encoded_len();
         if self.rows >= GROUP_ROWS || self.bytes >= GROUP_BYTES {
-            self.write_group().map_err(io::Error::other)?;
+            self.write_group()?;
         }
         Ok(())
     }
 
-    fn write_group(&mut self) -> Result<(), ParquetError> {
-        let mut writer = match self.writer.take() {
-            Some(writer) => writer,
+    fn write_group(&mut self) -> io::Result<()> {
+        let mut written = match self.written.take() {
+            Some(written) => written,
             None => self.begin()?,
         };
-        let mut group = writer.next_row_group()?;
-        for chunk in &mut self.chunks {
-            let out = group.next_column()?;
-            let mut out = out.expect("the schema is of these columns");
-            std::mem::take(chunk).write(out.untyped())?;
-            out.close()?;
+        let (mut chunks, before) = (Vec::new(), written.pages.uncompressed_bytes);
+        for values in &mut self.chunks {
+            chunks.push(written.pages.write(values)?);
+            *values = ColumnValues::new(values.column);
         }
-        group.close()?;
-        (self.rows, self.bytes) = (0, 0);
-        self.writer = Some(writer);
+        let bytes = written.pages.uncompressed_bytes - before;
+        written
+            .groups
+            .push(footer::row_group(chunks, bytes, self.rows));
+        written.rows += self.rows;
+        (self.rows, self.bytes, self.written) = (0, 0, Some(written));
         Ok(())
     }
 
-    fn begin(&self) -> Result<SerializedFileWriter<File>, ParquetError> {
-        let fields: String = self.table.columns().iter().map(declaration).collect();
-        let schema = parse_message_type(&format!("message event {{ {fields} }}"))?;
-        let properties = WriterProperties::builder()
-            .set_compression(Compression::ZSTD(ZstdLevel::default()))
-            .set_created_by(concat!("meridian ", env!("CARGO_PKG_VERSION")).to_owned())
-            .build();
+    fn begin(&self) -> io::Result<WrittenGroups> {
         let partial = self.partial();
-        let file = private(&partial)
+        let mut file = private(&partial)
             .create(true)
             .truncate(true)
             .open(partial)?;
-        SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties))
+        file.write_all(footer::MAGIC)?;
+        Ok(WrittenGroups {
+            pages: PageWriter {
+                output: file,
+                offset: footer::MAGIC.len(),
+                uncompressed_bytes: 0,
+            },
+            rows: 0,
+            groups: Vec::new(),
+        })
     }
 
     /// The temporary name. It begins with a dot, so that patterns such as `*.parquet` do not match
@@ -202,13 +111,19 @@ impl<R: Columns + prost::Message> TableFile<R> {
     /// flushes the directory.
     pub(super) fn finish(mut self, spool: &File) -> io::Result<()> {
         if self.rows > 0 {
-            self.write_group().map_err(io::Error::other)?;
+            self.write_group()?;
         }
         let partial = self.partial();
-        let Some(writer) = self.writer else {
+        let Some(WrittenGroups {
+            pages,
+            rows,
+            groups,
+        }) = self.written
+        else {
             return Ok(());
         };
-        let file = writer.into_inner().map_err(io::Error::other)?;
+        let mut file = pages.output;
+        file.write_all(&footer::encode(self.table.columns(), groups, rows))?;
         copy_access(spool, &file, &partial)?;
         file.sync_all()?;
         std::fs::rename(partial, &self.path)
