@@ -8,10 +8,11 @@
 
 mod entries;
 
+use std::hash::BuildHasher as _;
 use std::ops::ControlFlow;
 
-use ahash::RandomState;
 use entries::Entries;
+use foldhash::fast::RandomState;
 
 use crate::topic::{TopicFilter, TopicName};
 
@@ -80,7 +81,7 @@ impl<K: Ord, V> TopicTree<K, V> {
             nodes: vec![TreeNode::new("", NONE)],
             free: Vec::new(),
             buckets: vec![NONE; BUCKETS_MIN],
-            hasher: RandomState::new(),
+            hasher: RandomState::default(),
             entries: 0,
         }
     }

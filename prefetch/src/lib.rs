@@ -3,7 +3,7 @@
 //! A device sends seldom, so each part of its state and of its connection has left the cache, and a
 //! position would wait for one part after the other. Requests that are made together overlap.
 
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 
 use hashbrown::Equivalent;
 pub use hashbrown::hash_map::Entry;
@@ -13,7 +13,7 @@ const CACHE_LINE_BYTES: usize = 64;
 const VALUE_BYTES_MAX: usize = 2048;
 
 /// A hash map for [`likely_entries`]. That of the standard library reads each key that it finds.
-pub type PrefetchMap<K, V> = hashbrown::HashMap<K, V, ahash::RandomState>;
+pub type PrefetchMap<K, V> = hashbrown::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Asks for the bytes of `value`, and does not wait for them. Follows no pointer in `value`.
 #[inline]
@@ -47,7 +47,7 @@ fn prefetch_line(address: *const u8) {
 /// Prefetches the entries of `keys`, and returns them, so that the caller can prefetch the values
 /// behind their pointers. **A few entries may be those of other keys**, because no key is compared.
 pub fn likely_entries<K: Eq + Hash, V>(
-    map: &PrefetchMap<K, V>,
+    map: &hashbrown::HashMap<K, V, impl BuildHasher>,
     keys: impl Iterator<Item = impl Hash>,
 ) -> Vec<(&K, &V)> {
     let mut entries = Vec::with_capacity(keys.size_hint().1.unwrap_or(0));
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn nearly_all_likely_entries_are_those_of_their_keys() {
         let names = Vec::from_iter((0..7000).map(|number| format!("vehicle-{number}")));
-        let mut map = PrefetchMap::with_hasher(ahash::RandomState::with_seeds(1, 2, 3, 4));
+        let mut map = hashbrown::HashMap::with_hasher(foldhash::fast::FixedState::default());
         // Values without a size have no valid address.
         map.extend(names.iter().map(|name| (name.clone(), ())));
         let found = likely_entries(&map, names.iter().map(String::as_str));

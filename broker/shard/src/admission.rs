@@ -13,7 +13,7 @@ mod watched;
 use std::ops::Range;
 
 use crate::doubts::{self, FixSequence, Front};
-use ahash::HashMap;
+use foldhash::HashMap;
 use meridian_geo_engine::{
     Coordinate, Fix, RejectReason, SentId, Status, Suppressed, Verdict, device_name,
 };

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ahash::HashMap;
+use foldhash::HashMap;
 use rstar::{RTree, RTreeObject};
 
 use crate::bounds::Bounds;

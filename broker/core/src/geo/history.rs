@@ -8,10 +8,12 @@ mod arrivals;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+use std::hash::BuildHasher as _;
 
-use ahash::{HashMap, RandomState};
 pub use arrivals::FixArrivals;
 use compact_str::CompactString;
+use foldhash::HashMap;
+use foldhash::fast::RandomState;
 use meridian_geo_engine::{Coordinate, RejectReason, distance_m};
 use meridian_shard::{FixResult, log};
 use parking_lot::{Mutex, RwLock};

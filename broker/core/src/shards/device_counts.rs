@@ -1,7 +1,7 @@
 //! Counts publishes by the device that their fixes belong to.
 
-use ahash::HashMap;
 use compact_str::CompactString;
+use foldhash::HashMap;
 
 /// For each device, by its key, the number of its publishes.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@
 
 use std::cell::RefCell;
 
-use ahash::HashMap;
 use bytes::Bytes;
+use foldhash::HashMap;
 use meridian_core::geo::Encoding;
 use meridian_events::json::{ALERT_SCHEMA, POSITION_SCHEMA};
 use meridian_mqtt::packet::{Connect, Publish, PublishProperties};
