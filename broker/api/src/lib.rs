@@ -7,6 +7,12 @@
 
 // `clippy.toml` lists the reads that would ignore the scope of a caller.
 #![deny(clippy::disallowed_methods)]
+// Some types only describe the API. The build of the tests, which write the description, reports
+// the unused ones.
+#![cfg_attr(not(test), allow(dead_code, unused_imports))]
+
+#[cfg(not(test))]
+extern crate meridian_openapi_markers as utoipa;
 
 mod access;
 mod accounts;
@@ -24,6 +30,7 @@ mod http;
 mod jobs;
 mod links;
 mod notifications;
+#[cfg(test)]
 mod openapi;
 mod operate;
 mod publish;

@@ -11,11 +11,14 @@ use meridian_queries::history::figures::FiguresSearch;
 use meridian_queries::history::stored;
 use meridian_shard::history::HOUR_MS;
 use serde::Serialize;
+#[cfg(test)]
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::access::caller::Caller;
-use crate::http::answer::{Long, Paged, one_of};
+#[cfg(test)]
+use crate::http::answer::one_of;
+use crate::http::answer::{Long, Paged};
 use crate::http::request::{LIMIT_MAX, Parameters, wrong_cursor};
 use crate::http::shared_parameters::Paging;
 use crate::{ApiState, fences};
@@ -61,6 +64,7 @@ struct FiguresFilter {
     zone: TimeZone,
 }
 
+#[cfg(test)]
 fn groupings() -> ObjectBuilder {
     let description = "`period`: as in `figures.every`. A week begins on Monday.";
     let names = one_of(&GROUPINGS.map(|(name, _)| name));

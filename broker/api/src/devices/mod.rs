@@ -28,12 +28,15 @@ use meridian_queries::history::stored::keys_of;
 use meridian_shard::log;
 use serde::Serialize;
 use serde_json::Value;
+#[cfg(test)]
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::access::caller::Caller;
 use crate::history::schemas::{FixAnswer, ReportedPosition, page_of_texts, position_text};
-use crate::http::answer::{Long, Paged, one_of};
+#[cfg(test)]
+use crate::http::answer::one_of;
+use crate::http::answer::{Long, Paged};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
 use crate::vehicles::description::VehicleDescription;
@@ -85,14 +88,17 @@ pub(crate) type DevicePage = Paged<DeviceAnswer>;
 pub(crate) type TrackPage = Paged<ReportedPosition>;
 type ExplanationPage = Paged<ExplainedFix>;
 
+#[cfg(test)]
 fn presences() -> ObjectBuilder {
     one_of(&PRESENCES)
 }
 
+#[cfg(test)]
 fn motions() -> ObjectBuilder {
     one_of(&MOTIONS)
 }
 
+#[cfg(test)]
 fn states() -> ObjectBuilder {
     one_of(&[&PRESENCES[..], &MOTIONS].concat()).description(Some("Only devices in this state."))
 }

@@ -14,13 +14,16 @@ use meridian_queries::located::{
     self, AreaPart, NearestSearch, by_distance, nearest, sort_by_distance,
 };
 use serde::Serialize;
+#[cfg(test)]
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{unknown, without_internals};
 use crate::access::caller::Caller;
 use crate::history::schemas::FixAnswer;
-use crate::http::answer::{Paged, one_of};
+use crate::http::answer::Paged;
+#[cfg(test)]
+use crate::http::answer::one_of;
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use crate::{Api, ApiState, fences};
@@ -83,6 +86,7 @@ struct PositionRead<'a> {
     at: Option<&'a str>,
 }
 
+#[cfg(test)]
 fn consistencies() -> ObjectBuilder {
     let description = "`cache`: the replica of this node, which is milliseconds behind the leader. \
         A node without one asks another node. \

@@ -9,8 +9,10 @@ use std::collections::HashMap;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
+#[cfg(test)]
 use utoipa::openapi::ObjectBuilder;
 
+#[cfg(test)]
 use crate::http::answer::one_of;
 
 /// A GeoJSON Feature (RFC 7946 §3.2). Unknown members and properties are kept.
@@ -123,10 +125,12 @@ struct FenceCollectionMeta {
     revision: u64,
 }
 
+#[cfg(test)]
 fn feature() -> ObjectBuilder {
     one_of(&["Feature"])
 }
 
+#[cfg(test)]
 fn collection() -> ObjectBuilder {
     one_of(&["FeatureCollection"])
 }

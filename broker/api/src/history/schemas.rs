@@ -12,9 +12,12 @@ use meridian_sinks::json as event_json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
+#[cfg(test)]
 use utoipa::openapi::ObjectBuilder;
 
-use crate::http::answer::{Long, Paged, one_of};
+#[cfg(test)]
+use crate::http::answer::one_of;
+use crate::http::answer::{Long, Paged};
 
 /// One position that a device has sent.
 #[derive(Debug, Serialize, Deserialize, ToSchema, SimpleObject)]
@@ -202,10 +205,12 @@ pub(crate) struct Acknowledged {
     pub(crate) at_ms: Long,
 }
 
+#[cfg(test)]
 fn position_schema() -> ObjectBuilder {
     one_of(&[event_json::POSITION_SCHEMA])
 }
 
+#[cfg(test)]
 fn alert_schema() -> ObjectBuilder {
     one_of(&[event_json::ALERT_SCHEMA])
 }

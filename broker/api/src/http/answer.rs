@@ -5,8 +5,11 @@ use std::borrow::Cow;
 use async_graphql::{SimpleObject, scalar};
 use meridian_queries::gaps;
 use serde::{Deserialize, Serialize};
+#[cfg(test)]
+use utoipa::PartialSchema;
+use utoipa::ToSchema;
+#[cfg(test)]
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, Ref, RefOr, Schema, Type};
-use utoipa::{PartialSchema, ToSchema};
 
 /// A number that may be larger than an `Int` of GraphQL, which has 32 bits.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -74,6 +77,7 @@ impl<T> Paged<T> {
     }
 }
 
+#[cfg(test)]
 impl<T: ToSchema> PartialSchema for Paged<T> {
     fn schema() -> RefOr<Schema> {
         let entries = ArrayBuilder::new().items(Ref::from_schema_name(T::name()));
@@ -83,6 +87,7 @@ impl<T: ToSchema> PartialSchema for Paged<T> {
     }
 }
 
+#[cfg(test)]
 impl<T: ToSchema> ToSchema for Paged<T> {
     fn name() -> Cow<'static, str> {
         format!("{}Page", T::name()).into()
@@ -96,6 +101,7 @@ impl<T: ToSchema> ToSchema for Paged<T> {
 }
 
 /// The schema of a text that is one of `names`.
+#[cfg(test)]
 pub(crate) fn one_of(names: &[&str]) -> ObjectBuilder {
     let text = ObjectBuilder::new().schema_type(Type::String);
     text.enum_values(Some(names.iter().copied()))

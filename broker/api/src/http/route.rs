@@ -1,20 +1,20 @@
-//! One route: its handler, and its description for the OpenAPI document.
+//! One route: its handler, and the requests that its description gives it.
 
 use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::handler::Handler;
+use axum::http::Method;
 use axum::response::Response;
-use axum::routing::MethodRouter;
+use axum::routing::{MethodFilter, on};
 use axum::{Extension, Router};
 use futures::future::BoxFuture;
-use utoipa::__dev::SchemaReferences;
-use utoipa::openapi::path::{HttpMethod, Operation, ParameterIn};
-use utoipa::openapi::{Components, OpenApi, RefOr, Schema};
-use utoipa_axum::PathItemExt as _;
 
 use super::request::Described;
 use crate::Api;
+
+/// A line for each route: its handler, its method, its path, and the names of its query parameters.
+pub(crate) const ROUTE_LINES: &str = include_str!("../../generated/routes.txt");
 
 /// A handler of any type.
 ///
@@ -32,43 +32,13 @@ impl Handler<(), Arc<Api>> for BoxedHandler {
     }
 }
 
-/// The schemas of bodies, by name.
-type Schemas = Vec<(String, RefOr<Schema>)>;
-
-/// The description that `#[utoipa::path]` gives a handler. Its parts are made on demand, because a
-/// node that starts needs no schemas.
-pub(crate) struct RouteDescription {
-    path: fn() -> String,
-    methods: fn() -> Vec<HttpMethod>,
-    operation: fn() -> Operation,
-    add_schemas: fn(&mut Schemas),
-}
-
-impl RouteDescription {
-    pub(crate) fn of<P: utoipa::Path + SchemaReferences>() -> Self {
-        RouteDescription {
-            path: P::path,
-            methods: P::methods,
-            operation: P::operation,
-            add_schemas: P::schemas,
-        }
-    }
-
-    fn query_parameters(&self) -> Described {
-        let parameters = (self.operation)().parameters.into_iter().flatten();
-        let names = parameters.filter_map(|parameter| match parameter {
-            RefOr::T(given) if given.parameter_in == ParameterIn::Query => Some(given.name),
-            _ => None,
-        });
-        Described(names.collect())
-    }
-}
-
 /// An entry of the list of routes.
 pub(crate) struct ListedRoute {
-    pub(crate) tag: &'static str,
-    pub(crate) description: RouteDescription,
+    /// The path of the handler in this crate.
+    pub(crate) name: &'static str,
     pub(crate) handler: BoxedHandler,
+    #[cfg(test)]
+    pub(crate) description: crate::openapi::RouteDescription,
 }
 
 /// A list of routes.
@@ -78,28 +48,23 @@ impl Routes {
     /// The router, which gives each request the names of the described parameters.
     pub(crate) fn router(&self) -> Router<Arc<Api>> {
         self.0.iter().fold(Router::new(), |router, route| {
-            let mut methods = MethodRouter::new();
-            for method in (route.description.methods)() {
-                methods = methods.on(method.to_method_filter(), route.handler.clone());
-            }
-            let described = Extension(route.description.query_parameters());
-            router.route(&(route.description.path)(), methods.route_layer(described))
+            let (method, path, described) = find(route.name).unwrap_or_else(|| {
+                panic!(
+                    "the handler {} has no route: run scripts/generate-openapi",
+                    route.name
+                )
+            });
+            let handler = on(method, route.handler.clone());
+            router.route(path, handler.route_layer(Extension(described)))
         })
     }
+}
 
-    /// The operations with their tags, and the schemas that they name.
-    pub(crate) fn openapi(&self) -> OpenApi {
-        let (mut document, mut schemas) = (OpenApi::default(), Schemas::new());
-        for route in &self.0 {
-            let description = &route.description;
-            let mut operation = (description.operation)();
-            operation.tags = Some(vec![route.tag.to_owned()]);
-            let (path, methods) = ((description.path)(), (description.methods)());
-            document.paths.add_path_operation(path, methods, operation);
-            (description.add_schemas)(&mut schemas);
-        }
-        let components = document.components.insert(Components::new());
-        components.schemas.extend(schemas);
-        document
-    }
+fn find(handler: &str) -> Option<(MethodFilter, &'static str, Described)> {
+    let mut lines = ROUTE_LINES.lines();
+    let line = lines.find_map(|line| line.strip_prefix(handler)?.strip_prefix(' '))?;
+    let mut words = line.split(' ');
+    let method = words.next()?.parse::<Method>().ok()?.try_into().ok()?;
+    let path = words.next()?;
+    Some((method, path, Described(words.map(str::to_owned).collect())))
 }

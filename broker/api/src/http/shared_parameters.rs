@@ -5,15 +5,20 @@
 )]
 
 use utoipa::IntoParams;
+#[cfg(test)]
 use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
+#[cfg(test)]
 use utoipa::openapi::{ObjectBuilder, Required, Type};
 
+#[cfg(test)]
 use crate::http::answer::one_of;
+#[cfg(test)]
 use crate::http::request::LIMIT_MAX;
 
 /// `limit` with its default. The default 0 stands for all results.
 pub(crate) struct LimitParameter<const DEFAULT: usize>;
 
+#[cfg(test)]
 impl<const DEFAULT: usize> IntoParams for LimitParameter<DEFAULT> {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
         let number = ObjectBuilder::new().schema_type(Type::Integer);
@@ -30,6 +35,7 @@ impl<const DEFAULT: usize> IntoParams for LimitParameter<DEFAULT> {
 /// `limit` with its default, and `cursor`.
 pub(crate) struct Paging<const DEFAULT: usize>;
 
+#[cfg(test)]
 impl<const DEFAULT: usize> IntoParams for Paging<DEFAULT> {
     fn into_params(place: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
         let mut parameters = LimitParameter::<DEFAULT>::into_params(place);
@@ -43,6 +49,7 @@ impl<const DEFAULT: usize> IntoParams for Paging<DEFAULT> {
 /// `order` of events.
 pub(crate) struct OrderParameter;
 
+#[cfg(test)]
 impl IntoParams for OrderParameter {
     fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
         let description = "`oldest`: oldest first, for programs that follow the events with \
@@ -52,6 +59,7 @@ impl IntoParams for OrderParameter {
     }
 }
 
+#[cfg(test)]
 fn query(name: &str, description: &str, schema: ObjectBuilder) -> Parameter {
     let parameter = ParameterBuilder::new().name(name).schema(Some(schema));
     let parameter = parameter

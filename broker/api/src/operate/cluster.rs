@@ -13,10 +13,12 @@ use meridian_proto::cluster::v1;
 use meridian_raft::Fingerprint;
 use meridian_shard::{MetaState, log, standby};
 use serde::{Deserialize, Serialize};
+#[cfg(test)]
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::ApiState;
+#[cfg(test)]
 use crate::http::answer::one_of;
 use crate::http::request::Parameters;
 use crate::operate::ANSWER_TIMEOUT;
@@ -32,6 +34,7 @@ pub(crate) struct NodeOperation {
     what: String,
 }
 
+#[cfg(test)]
 fn operations() -> ObjectBuilder {
     one_of(&["drain", "undrain", "leave", "evict", "accept"])
 }
@@ -118,6 +121,7 @@ pub(crate) struct NodeRole {
     copies: String,
 }
 
+#[cfg(test)]
 fn roles() -> ObjectBuilder {
     one_of(&["all", "share", "sessions"])
 }

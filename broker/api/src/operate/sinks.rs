@@ -11,6 +11,7 @@ use meridian_sinks::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
+#[cfg(test)]
 use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, SchemaFormat, Type};
 
 use crate::http::answer::Paged;
@@ -90,6 +91,7 @@ struct Replay {
     held_only: bool,
 }
 
+#[cfg(test)]
 fn offset_or_time() -> OneOfBuilder {
     let offset = ObjectBuilder::new().schema_type(Type::Integer);
     let time = ObjectBuilder::new().schema_type(Type::String);

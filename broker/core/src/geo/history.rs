@@ -21,7 +21,6 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use smallvec::{SmallVec, smallvec};
 use utoipa::ToSchema;
-use utoipa::openapi::{ObjectBuilder, Type};
 
 /// Fixes of one device.
 const FIXES_MAX: usize = 50;
@@ -73,7 +72,7 @@ pub struct ExplainedFix {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     lon: Option<f64>,
-    #[schema(schema_with = results)]
+    #[schema(value_type = FixResultName, inline)]
     result: &'static str,
     /// Code of the reason, if the fix was rejected or corrected.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,10 +82,16 @@ pub struct ExplainedFix {
     detail: String,
 }
 
-fn results() -> ObjectBuilder {
-    let names = "reported filtered late duplicate rejected corrected".split(' ');
-    let text = ObjectBuilder::new().schema_type(Type::String);
-    text.enum_values(Some(names))
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[allow(dead_code, reason = "only describes the API")]
+enum FixResultName {
+    Reported,
+    Filtered,
+    Late,
+    Duplicate,
+    Rejected,
+    Corrected,
 }
 
 #[derive(Debug, Clone)]

@@ -16,7 +16,7 @@ use crate::access::permissions::permission;
 const SCHEMAS: &str = "#/components/schemas/";
 
 /// The document of the routes without credentials and those with a role.
-pub(crate) fn document(open: OpenApi, guarded: OpenApi) -> Value {
+pub(super) fn document(open: OpenApi, guarded: OpenApi) -> Value {
     let open_paths: BTreeSet<String> = open.paths.paths.keys().cloned().collect();
     let mut document = json!(guarded.merge_from(open));
     let mut tags = BTreeSet::new();
