@@ -45,7 +45,7 @@ pub struct Certificate<'a> {
     pub serial: &'a [u8],
     /// The encoded name of the issuer, for comparisons.
     pub issuer: &'a [u8],
-    /// The same of the subject.
+    /// The encoded name of the subject.
     pub subject: &'a [u8],
     /// When the certificate is valid.
     pub validity: Validity,

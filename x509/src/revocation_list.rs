@@ -10,7 +10,7 @@ const LIST_NUMBER: &[u8] = &[0x55, 29, 20];
 /// See the module.
 #[derive(Debug, Clone)]
 pub struct RevocationList<'a> {
-    /// As [`Certificate::issuer`](crate::Certificate::issuer).
+    /// The encoded name of the issuer, as in its certificates.
     pub issuer: &'a [u8],
     /// The serial numbers of the revoked certificates, without leading zeros.
     pub serials: Vec<&'a [u8]>,

@@ -33,7 +33,7 @@ pub(super) fn storage(column: &Column) -> PhysicalType {
     }
 }
 
-/// Of the single values, only texts are ever required.
+/// A single value is required only if it is a text.
 pub(super) fn repetition(column: &Column) -> FieldRepetition {
     match column.kind {
         ColumnType::Texts => FieldRepetition::Repeated,
