@@ -1,8 +1,10 @@
 //! Commands and scripts in the form that the server reads: an array of strings in RESP2. Pure code.
 
-use std::fmt::Write as _;
+use std::io::Write as _;
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+
+use crate::hex::hex;
 
 /// A command with its arguments.
 pub(super) struct RedisCommand {
@@ -43,8 +45,6 @@ impl RedisCommand {
 }
 
 fn write_length(output: &mut Vec<u8>, kind: u8, length: usize) {
-    use std::io::Write as _;
-
     output.push(kind);
     write!(output, "{length}\r\n").expect("a vector takes all bytes");
 }
@@ -57,10 +57,7 @@ pub(super) struct Script {
 
 impl Script {
     pub(super) fn new(source: &'static str) -> Self {
-        let mut hash = String::new();
-        for byte in digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes()).as_ref() {
-            write!(hash, "{byte:02x}").expect("a string takes all text");
-        }
+        let hash = hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes()).as_ref());
         Script { source, hash }
     }
 
