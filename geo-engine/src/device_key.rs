@@ -8,7 +8,8 @@ const TENANT_NAME_BYTES_MAX: usize = 32;
 /// contains no `/`.
 #[must_use]
 pub fn device_name(key: &str) -> &str {
-    key.rsplit_once('/').map_or(key, |(_, name)| name)
+    let slash = key.bytes().rposition(|byte| byte == b'/');
+    slash.map_or(key, |slash| &key[slash + 1..])
 }
 
 /// The region or the tenant in the key of a device, if it has one.

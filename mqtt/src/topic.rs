@@ -104,7 +104,7 @@ impl TopicName {
 
     /// Levels of the name, at least one. Each may be empty [MQTT-4.7.3-1].
     pub fn levels(&self) -> impl Iterator<Item = &str> {
-        self.as_str().split('/')
+        split_levels(self.as_str())
     }
 
     /// Copy that does not keep a read buffer alive, see [`Text::detach`].
@@ -263,6 +263,18 @@ impl fmt::Display for TopicFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
+}
+
+/// The levels of a topic. `str::split` takes twice as long for texts as short as these.
+#[inline]
+pub fn split_levels(topic: &str) -> impl Iterator<Item = &str> {
+    let mut rest = Some(topic);
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let end = text.bytes().position(|byte| byte == b'/');
+        rest = end.map(|end| &text[end + 1..]);
+        Some(&text[..end.unwrap_or(text.len())])
+    })
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use meridian_mqtt::topic::split_levels;
+
 /// A pattern that names the levels of the region and of the device, as far as topics have them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicPattern {
@@ -169,7 +171,7 @@ impl TopicPattern {
     #[must_use]
     pub fn names<'a>(&self, topic: &'a str) -> Option<TopicNames<'a>> {
         let (mut region, mut user, mut device) = (None, None, None);
-        let mut levels = topic.split('/');
+        let mut levels = split_levels(topic);
         for wanted in &self.levels {
             if *wanted == Level::Rest {
                 levels.by_ref().for_each(drop);

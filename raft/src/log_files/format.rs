@@ -30,6 +30,8 @@ pub(super) const HEADER_BYTES: usize = 36;
 /// Bytes of a frame before its records.
 pub(super) const FRAME_HEAD_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 4;
+/// Room that a new frame has at first. The entries of a batch tick would make it grow in steps.
+const FRAME_BYTES_MIN: usize = 64 << 10;
 /// Room that a new frame keeps behind its last record.
 const TAIL_BYTES: usize = 1 << 10;
 /// From this length on, a value gets a write of its own instead of a copy. The copy would need new
@@ -202,7 +204,7 @@ pub(super) struct NewFrame<'a> {
 
 impl<'a> NewFrame<'a> {
     pub(super) fn new() -> Self {
-        let mut last = Vec::with_capacity(4096);
+        let mut last = Vec::with_capacity(FRAME_BYTES_MIN);
         last.resize(FRAME_HEAD_BYTES, 0);
         let earlier = Vec::new();
         NewFrame { earlier, last }

@@ -50,6 +50,9 @@ impl EffectSink for ShardEffects {
         if effects.iter().any(happens) && self.is_ahead_of_sources() {
             self.disconnect_subscribers_that_missed_events(self.shard);
         }
+        if self.leading.leads() {
+            self.prefetch_histories(&effects);
+        }
         for effect in &effects {
             self.act(effect);
         }
@@ -140,6 +143,14 @@ impl ShardEffects {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn prefetch_histories(&self, effects: &[Effect]) {
+        for effect in effects {
+            if let Effect::Judged { device, .. } = effect {
+                self.dispatch.fix_history.prefetch(device);
+            }
         }
     }
 

@@ -418,6 +418,8 @@ impl<'a> Handover<'a> {
         };
         (self.next, self.reached) = (upto, self.reached.max(upto));
         let (bytes, topics) = (items.bytes, self.topics_of(&events));
+        // After the wait for the homes, their memory would have left the processor's cache.
+        drop(events);
         let mut round = long_work(bytes, || self.transfer_to_idle((items, topics), upto, stop));
         let mut timeout = std::pin::pin!(runtime::sleep(ROUND_TIMEOUT));
         while !round.is_empty() {

@@ -12,9 +12,9 @@ use std::hash::BuildHasher as _;
 
 pub use arrivals::FixArrivals;
 use compact_str::CompactString;
-use foldhash::HashMap;
 use foldhash::fast::RandomState;
 use meridian_geo_engine::{Coordinate, RejectReason, distance_m};
+use meridian_prefetch::{PrefetchMap, likely_entries};
 use meridian_shard::{FixResult, log};
 use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
@@ -139,7 +139,7 @@ impl DeviceHistory {
 #[derive(Debug, Default)]
 struct DeviceHistories {
     /// Short names lie in the table itself, which saves each fix two waits for memory.
-    by_key: HashMap<CompactString, DeviceHistory>,
+    by_key: PrefetchMap<CompactString, DeviceHistory>,
     /// For each key, a time at which its device sent a fix, the earliest first. The device may have
     /// sent others since.
     by_time: BinaryHeap<Reverse<(i64, CompactString)>>,
@@ -180,6 +180,11 @@ impl FixHistory {
     fn part(&self, device: &str) -> &Mutex<DeviceHistories> {
         let hash = self.hasher.hash_one(device);
         &self.parts[hash as usize % PARTS]
+    }
+
+    /// Prefetches what [`FixHistory::note`] needs for a device.
+    pub fn prefetch(&self, device: &str) {
+        likely_entries(&self.part(device).lock().by_key, std::iter::once(device));
     }
 
     /// Records the result of a fix; `device` is the key of the device.

@@ -481,12 +481,13 @@ impl Tracking {
     /// devices. The batch must not overtake them.
     fn has_fixes_before(&self, shard: &Shard, batch: &[Queued<Box<FixesPublish>>]) -> bool {
         let admission = shard.admission.lock();
-        batch.iter().any(|publish| {
+        let is_under_way = |publish: &Queued<Box<FixesPublish>>| {
             let input = self.geo.input(&publish.item.message.topic);
             input.is_some_and(|(region, device)| {
                 admission.is_under_way(&self.device_key(region, device))
             })
-        })
+        };
+        admission.has_any_under_way() && batch.iter().any(is_under_way)
     }
 
     /// Takes the publishes out of `batch` that must follow redirected fixes of their device.

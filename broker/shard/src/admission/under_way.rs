@@ -96,6 +96,12 @@ impl Admission {
         self.under_way.contains_key(device)
     }
 
+    /// Whether that holds for any device.
+    #[must_use]
+    pub fn has_any_under_way(&self) -> bool {
+        !self.under_way.is_empty()
+    }
+
     /// Whether a proposal that is not yet applied has the first fixes of `device`.
     #[must_use]
     pub fn is_creating(&self, device: &str) -> bool {
