@@ -19,6 +19,7 @@ use crate::fix::Fix;
 use crate::halt::Halt;
 use crate::motor::Motor;
 use crate::movement::{Stop, TimedPoint};
+use crate::notes::DeviceNotes;
 use crate::overspeed::Overspeed;
 use crate::presence::Presence;
 use crate::received_parts::ReceivedParts;
@@ -101,7 +102,7 @@ pub(crate) struct TrackedDevice {
     pub(crate) told: Told,
     pub(crate) pace: SilenceTimers,
     /// See [`GeoEngine::notes`](crate::GeoEngine::notes).
-    pub(crate) notes: Vec<u8>,
+    pub(crate) notes: DeviceNotes,
     pub(crate) hold: Option<Box<Hold>>,
 }
 
@@ -154,7 +155,7 @@ impl TrackedDevice {
             parts: None,
             told: Told::default(),
             pace: SilenceTimers::default(),
-            notes: Vec::new(),
+            notes: DeviceNotes::default(),
             hold: None,
         }
     }
@@ -220,14 +221,15 @@ impl TrackedDevice {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        // Enough for most devices: the state is written with each fix.
+        let notes = self.notes.bytes();
+        // Enough for most devices.
         let mut writer =
-            ByteWriter::with_capacity(384 + self.notes.len() + size_of_val(&*self.recent.ids));
+            ByteWriter::with_capacity(384 + notes.len() + size_of_val(&*self.recent.ids));
         if self.recent.has_long_ids() {
             writer.u8(VERSION_LONG_IDS);
             self.recent.write_upper_halves(&mut writer);
         }
-        self.write_hold_and_notes(&mut writer);
+        self.write_hold_and_notes(&notes, &mut writer);
         self.write_travel(&mut writer);
         if self.has_told() {
             writer.u8(VERSION_TOLD);
@@ -280,15 +282,15 @@ impl TrackedDevice {
         writer.finish()
     }
 
-    fn write_hold_and_notes(&self, writer: &mut ByteWriter) {
+    fn write_hold_and_notes(&self, notes: &[u8], writer: &mut ByteWriter) {
         if let Some(hold) = &self.hold {
             writer.u8(VERSION_HOLD);
             writer.i64(hold.until_ms);
             writer.u64(hold.fences_revision);
         }
-        if !self.notes.is_empty() {
+        if !notes.is_empty() {
             writer.u8(VERSION_NOTES);
-            writer.bytes(&self.notes);
+            writer.bytes(notes);
         }
     }
 
@@ -374,7 +376,7 @@ impl TrackedDevice {
         let mut reader = ByteReader::new(rest);
         let notes = reader.bytes().filter(|notes| !notes.is_empty());
         Ok(TrackedDevice {
-            notes: notes.ok_or(StateError::Malformed)?.to_vec(),
+            notes: DeviceNotes::of(notes.ok_or(StateError::Malformed)?.to_vec()),
             ..Self::from_bytes_without_notes(reader.rest())?
         })
     }
@@ -498,7 +500,7 @@ impl TrackedDevice {
             parts: None,
             told: Told::default(),
             pace: SilenceTimers::default(),
-            notes: Vec::new(),
+            notes: DeviceNotes::default(),
             hold: None,
         };
         for _ in 0..reader.u32()? {

@@ -21,9 +21,10 @@ mod report;
 mod review;
 mod silence;
 mod travel;
+mod unsaved;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub use absence::Absence;
@@ -44,6 +45,7 @@ pub use report::{Class, ForwardedPosition};
 pub use silence::Elapsed;
 use silence::Steps;
 pub use travel::Travel;
+pub use unsaved::UnsavedChange;
 pub use view::DeviceView;
 
 use crate::coordinate::Coordinate;
@@ -69,6 +71,10 @@ struct Tracked {
     noted_step_ms: Option<i64>,
     /// Another engine has the device. Its state here no longer changes.
     is_aside: bool,
+    /// Whether it has changed since it was stored. It is in the engine's `unsaved` then.
+    is_unsaved: bool,
+    #[cfg(debug_assertions)]
+    saved: Vec<u8>,
 }
 
 impl Tracked {
@@ -79,6 +85,9 @@ impl Tracked {
             noted: Noted::default(),
             noted_step_ms: None,
             is_aside: false,
+            is_unsaved: false,
+            #[cfg(debug_assertions)]
+            saved: Vec::new(),
         })
     }
 
@@ -105,6 +114,8 @@ pub struct GeoEngine {
     /// The boxes keep the table small, because the shard waits while it grows. Short keys lie in
     /// the table itself, which saves each fix a wait for memory.
     devices: PrefetchMap<CompactString, Box<Tracked>>,
+    /// The devices to store, oldest change first. It may list devices that have left.
+    unsaved: VecDeque<CompactString>,
     positions: PositionCache,
     presence_rules: PresenceRules,
     driving_rules: DrivingRules,
@@ -145,6 +156,7 @@ impl GeoEngine {
             fences: Arc::default(),
             generation: 0,
             devices: PrefetchMap::default(),
+            unsaved: VecDeque::new(),
             positions: PositionCache::default(),
             presence_rules: PresenceRules::default(),
             driving_rules: DrivingRules::default(),
@@ -404,8 +416,9 @@ impl GeoEngine {
         if let Some(proximity) = &mut self.proximity {
             proximity.put(device, &state.region, state.reported);
         }
-        let replaced = self.devices.insert(device.into(), Tracked::new(state));
-        if let Some(replaced) = replaced {
+        let mut tracked = Tracked::new(state);
+        tracked.note_saved(bytes);
+        if let Some(replaced) = self.devices.insert(device.into(), tracked) {
             self.unlist(device, &replaced);
         }
         self.remove_released(device);

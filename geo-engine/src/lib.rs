@@ -45,6 +45,7 @@ mod kml;
 mod kml_placemarks;
 mod motor;
 mod movement;
+mod notes;
 mod overspeed;
 mod passage;
 mod places;
@@ -78,7 +79,7 @@ pub use driving::DrivingRules;
 pub use engine::{
     Absence, Class, DeviceRecord, DeviceView, Elapsed, ForwardedPosition, GeoEngine, HOLD_GRACE_MS,
     HOLD_S_MAX, HandoverTarget, Observation, QUIET_M_MAX, QuietZone, Remark, Residence, Travel,
-    Verdict,
+    UnsavedChange, Verdict,
 };
 pub use fence::Fence;
 pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};
@@ -101,6 +102,7 @@ pub use json_parts::{json_entries, json_items, json_tree_bytes};
 pub use key_selection::KeySelection;
 pub use kml::{is_kml, kml_features};
 pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRules};
+pub use notes::DecodedNotes;
 pub use polygon::Polygon;
 pub use position_cache::{Area, AreaPage, Located, PositionCache};
 pub use presence::{FixConnection, PresenceRules, PresenceStatus};

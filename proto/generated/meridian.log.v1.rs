@@ -157,8 +157,8 @@ pub struct TimedPlace {
 /// Encoded positions: `broker/shard/src/history/open_block.rs`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenBlock {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub points: ::prost::bytes::Bytes,
+    #[prost(bytes = "vec", tag = "1")]
+    pub points: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint32, tag = "2")]
     pub point_count: u32,
     /// The block ends so many points before it is full. Only with `Settings.staggers_blocks`.

@@ -41,6 +41,7 @@ pub use database::flush_times::FlushTimes;
 pub use database::sections::Section;
 pub use database::space::{Measure, Space, SpaceLevel, Volume};
 pub use database::succession::{Lineage, Successor};
+pub use database::unsaved_rows::UnsavedRows;
 pub use database::{OpenError, all_closed};
 pub use exit::exit_at_once;
 pub use group::{AnyGroup, DropError, Group, GroupOptions, OpenGroupError, generation_of};

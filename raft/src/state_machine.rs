@@ -4,6 +4,7 @@ use std::any::Any;
 
 use bytes::Bytes;
 
+use crate::database::unsaved_rows::UnsavedRows;
 use crate::storage::{StateReader, StateWrites};
 
 /// A command that is on a majority of the voters.
@@ -23,9 +24,23 @@ pub trait StateMachine: Send + 'static {
     type Reply: Send + 'static;
 
     /// Applies commands in order. Every change of state that must survive a restart goes into
-    /// `writes`, which becomes durable together with the applied index or not at all. Returns one
-    /// reply per command, in the same order.
+    /// `writes`, which becomes durable together with the applied index or not at all. The machine
+    /// may leave rows for [`StateMachine::save_rows`]. Returns one reply per command, in order.
     fn apply(&mut self, entries: &[Committed], writes: &mut StateWrites) -> Vec<Self::Reply>;
+
+    /// The rows that `apply` has changed, but not written. Outside [`StateMachine::restore`], only
+    /// [`StateReader::get_with_unsaved`] finds their new values.
+    fn unsaved_rows(&self) -> UnsavedRows {
+        UnsavedRows::default()
+    }
+
+    /// The value of `key`, if its row is unsaved. It may be returned for other rows, too.
+    fn unsaved_row(&self, _key: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Sets unsaved rows, and lowers their count by `count_max`, or to 0. Any thread may call this.
+    fn save_rows(&mut self, _count_max: usize, _writes: &mut StateWrites) {}
 
     /// Rebuilds the machine from the store, at start and after the installation of a snapshot.
     fn restore(&mut self, reader: &StateReader);
@@ -39,6 +54,12 @@ pub type AnyReply = Box<dyn Any + Send>;
 pub trait AnyMachine: Send + Sync {
     /// Same as [`StateMachine::apply`].
     fn apply(&mut self, entries: &[Committed], writes: &mut StateWrites) -> Vec<AnyReply>;
+    /// Same as [`StateMachine::unsaved_rows`].
+    fn unsaved_rows(&self) -> UnsavedRows;
+    /// Same as [`StateMachine::unsaved_row`].
+    fn unsaved_row(&self, key: &[u8]) -> Option<Vec<u8>>;
+    /// Same as [`StateMachine::save_rows`].
+    fn save_rows(&mut self, count_max: usize, writes: &mut StateWrites);
     /// Same as [`StateMachine::restore`].
     fn restore(&mut self, reader: &StateReader);
 }
@@ -48,6 +69,18 @@ impl<S: StateMachine + Sync> AnyMachine for S {
         let replies = StateMachine::apply(self, entries, writes);
         let boxed = replies.into_iter().map(|reply| Box::new(reply) as AnyReply);
         boxed.collect()
+    }
+
+    fn unsaved_rows(&self) -> UnsavedRows {
+        StateMachine::unsaved_rows(self)
+    }
+
+    fn unsaved_row(&self, key: &[u8]) -> Option<Vec<u8>> {
+        StateMachine::unsaved_row(self, key)
+    }
+
+    fn save_rows(&mut self, count_max: usize, writes: &mut StateWrites) {
+        StateMachine::save_rows(self, count_max, writes);
     }
 
     fn restore(&mut self, reader: &StateReader) {

@@ -148,6 +148,20 @@ fn assert_is_found_at_minute_45(broker: &Broker, truck: &Truck) {
 }
 
 #[test]
+fn a_track_has_each_position_at_once_while_the_row_of_its_device_is_unsaved() {
+    let broker = Broker::start(CONFIG);
+    let mut truck = Truck::new(&broker, 3);
+    for minute in 0..6 {
+        truck.drive("hel", minute..minute + 1);
+        let track = all(&broker, "devices/truck/track?limit=9");
+        let times = Vec::from_iter((0..=minute).map(|minute| truck.ts(minute)));
+        assert_eq!(each(&track, "ts"), times);
+        // Rows stay unsaved after the store has deferred some, which it does within a second.
+        std::thread::sleep(std::time::Duration::from_millis(250));
+    }
+}
+
+#[test]
 fn late_positions_correct_an_alert_and_the_answers_about_the_past() {
     let broker = Broker::start(CONFIG);
     post_fences(&broker, "");

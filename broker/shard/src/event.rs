@@ -46,16 +46,6 @@ impl EventLog {
             body: Some(body),
         };
         let record = event.encode_to_vec();
-        self.append_encoded((event, record), writes, effects);
-    }
-
-    /// The same for an event whose encoding the caller has.
-    pub(crate) fn append_encoded(
-        &mut self,
-        (event, record): (log::Event, Vec<u8>),
-        writes: &mut dyn Writes,
-        effects: &mut Vec<Effect>,
-    ) {
         let offset = self.next;
         self.next += 1;
         writes.append_event(offset, &record);

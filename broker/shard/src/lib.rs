@@ -20,7 +20,6 @@ mod device_keys;
 mod device_topics;
 mod doubts;
 mod effect;
-mod encoded_position;
 mod engine_rules;
 mod epoch;
 mod event;

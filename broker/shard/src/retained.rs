@@ -1,6 +1,6 @@
 //! Retained messages: the last one of each topic, for later subscribers [MQTT-3.3.1-5].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -12,7 +12,6 @@ use meridian_proto::v1::EnrichedPosition;
 use prost::Message as _;
 
 use crate::device_topics::DeviceTopics;
-use crate::encoded_position::EncodedPosition;
 use crate::message::{MessageTotals, expires_ms, message_bytes};
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
@@ -20,13 +19,34 @@ use crate::{keys, log};
 /// The retained messages of the shard's topics.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedMessages {
-    by_topic: TopicMap<log::Retained>,
+    by_topic: TopicMap<KeptRetained>,
+    /// The topics of the positions to store, oldest change first. Some may have changed otherwise.
+    unsaved: VecDeque<Box<str>>,
     /// Expiry times in epoch milliseconds, for the messages that have one.
     expiring: BTreeSet<(i64, TopicName)>,
     /// The messages by publishing user. Clients without a user count under the empty name.
     of_user: BTreeMap<String, MessageTotals>,
     /// Number and bytes of the messages, without those that have moved to another shard.
     kept: MessageTotals,
+}
+
+#[derive(Debug)]
+struct KeptRetained {
+    retained: log::Retained,
+    /// Its size in [`RetainedMessages::kept`].
+    bytes: u64,
+    /// Whether it is a position whose row is not written yet.
+    is_unsaved: bool,
+}
+
+impl KeptRetained {
+    fn saved(retained: log::Retained) -> Self {
+        KeptRetained {
+            bytes: kept(&retained).bytes,
+            retained,
+            is_unsaved: false,
+        }
+    }
 }
 
 impl RetainedMessages {
@@ -69,30 +89,61 @@ impl RetainedMessages {
         self.insert(topic, retained);
     }
 
-    pub(crate) fn put_position(
-        &mut self,
-        topic: &str,
-        encoded: &EncodedPosition,
-        writes: &mut dyn Writes,
-    ) {
-        let (key, position) = (keys::named(keys::RETAINED, topic), encoded.position());
+    /// Retains a position, and leaves its row unsaved. Returns whether the row was unsaved before.
+    pub(crate) fn put_position(&mut self, topic: &str, position: &EnrichedPosition) -> bool {
         let next_offset = position.offset + 1;
-        if let Some(known) = self.by_topic.get_mut(topic)
-            && let before = kept(known)
-            && let Some(log::retained::Body::Position(old)) = &mut known.body
+        let known = if let Some(known) = self.by_topic.get_mut(topic)
+            && let Some(log::retained::Body::Position(old)) = &mut known.retained.body
         {
             // A position has no user and no expiry, so only the bytes change.
             overwrite(old, position);
-            known.next_offset = next_offset;
-            let bytes = encoded.encoded_len() as u64;
-            self.kept.change(before, MessageTotals { bytes, ..before });
+            known.retained.next_offset = next_offset;
+            let totals = |bytes| MessageTotals { messages: 1, bytes };
+            let before = std::mem::replace(&mut known.bytes, position.encoded_len() as u64);
+            self.kept.change(totals(before), totals(known.bytes));
+            known
         } else if let Some(name) = topic_name(topic) {
             let body = Some(log::retained::Body::Position(position.clone()));
             self.insert(name, log::Retained { body, next_offset });
+            self.by_topic.get_mut(topic).expect("it was inserted")
         } else {
-            return;
+            return false;
+        };
+        let was_unsaved = std::mem::replace(&mut known.is_unsaved, true);
+        if !was_unsaved {
+            self.unsaved.push_back(topic.into());
         }
-        writes.put(&key, &encoded.retained_row(next_offset));
+        was_unsaved
+    }
+
+    /// Number of the unsaved positions, at most.
+    pub(crate) fn unsaved_count(&self) -> usize {
+        self.unsaved.len()
+    }
+
+    /// Writes unsaved positions, and lowers their count by up to `count_max`.
+    pub(crate) fn save(&mut self, count_max: usize, writes: &mut dyn Writes) {
+        for topic in self.unsaved.drain(..count_max.min(self.unsaved.len())) {
+            if let Some(known) = self.by_topic.get_mut(&*topic)
+                && std::mem::take(&mut known.is_unsaved)
+            {
+                let row = known.retained.encode_to_vec();
+                writes.put(&keys::named(keys::RETAINED, &topic), &row);
+            }
+        }
+    }
+
+    /// The value of the row of a topic.
+    pub(crate) fn row(&self, topic: &str) -> Option<Vec<u8>> {
+        Some(self.get(topic)?.encode_to_vec())
+    }
+
+    fn get(&self, topic: &str) -> Option<&log::Retained> {
+        Some(&self.by_topic.get(topic)?.retained)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&TopicName, &log::Retained)> {
+        (self.by_topic.iter()).map(|(topic, known)| (topic, &known.retained))
     }
 
     fn insert(&mut self, topic: TopicName, retained: log::Retained) {
@@ -107,8 +158,8 @@ impl RetainedMessages {
         }
         let expires = message_of(&retained).and_then(expires_ms);
         self.kept.change(MessageTotals::default(), kept(&retained));
-        let old = self.by_topic.insert(topic.clone(), retained);
-        self.forget(&topic, old.as_ref());
+        let old = (self.by_topic).insert(topic.clone(), KeptRetained::saved(retained));
+        self.forget(&topic, old.as_ref().map(|old| &old.retained));
         if let Some(expires) = expires {
             self.expiring.insert((expires, topic));
         }
@@ -116,7 +167,7 @@ impl RetainedMessages {
 
     fn remove(&mut self, topic: &TopicName) -> bool {
         let old = self.by_topic.remove(topic);
-        self.forget(topic, old.as_ref());
+        self.forget(topic, old.as_ref().map(|old| &old.retained));
         old.is_some()
     }
 
@@ -158,7 +209,7 @@ impl RetainedMessages {
     /// whether another shard counts the message of a topic.
     pub(crate) fn check(&self, has_left: impl Fn(&str) -> bool) {
         let mut expected = RetainedMessages::default();
-        for (topic, retained) in self.by_topic.iter() {
+        for (topic, retained) in self.iter() {
             if !has_left(topic.as_str()) {
                 expected.insert(topic.clone(), retained.clone());
             }
@@ -194,7 +245,7 @@ impl RetainedMessages {
 
     /// The retained message of `topic`, if a client published it.
     pub(crate) fn message(&self, topic: &TopicName) -> Option<&log::Message> {
-        self.by_topic.get(topic).and_then(message_of)
+        self.get(topic.as_str()).and_then(message_of)
     }
 
     /// Like [`RetainedMessages::message`], with the topic as text.
@@ -219,17 +270,17 @@ impl RetainedMessages {
 
     /// Prefetches the positions of these topics: see [`meridian_geo_engine::GeoEngine::prefetch`].
     pub(crate) fn prefetch(&self, topics: impl Iterator<Item = String>) {
-        for retained in self.by_topic.prefetch(topics) {
-            if let Some(log::retained::Body::Position(old)) = &retained.body {
-                let texts = [&old.event_id, &old.device, &old.region, &old.shard];
-                texts.iter().for_each(|text| prefetch(text.as_str()));
+        for known in self.by_topic.prefetch(topics) {
+            if let Some(log::retained::Body::Position(old)) = &known.retained.body {
+                prefetch(old.event_id.as_str());
+                prefetch(old.shard.as_str());
             }
         }
     }
 
     /// The reported position that is retained for a topic.
     pub(crate) fn position(&self, topic: &str) -> Option<&EnrichedPosition> {
-        match self.by_topic.get(topic)?.body.as_ref()? {
+        match self.get(topic)?.body.as_ref()? {
             log::retained::Body::Position(position) => Some(position),
             log::retained::Body::Message(_) => None,
         }
@@ -238,7 +289,7 @@ impl RetainedMessages {
     /// Like [`RetainedMessages::position`], with the offset after that of its event; 0 if this
     /// shard has no such event.
     pub(crate) fn reported(&self, topic: &TopicName) -> Option<(&EnrichedPosition, u64)> {
-        let retained = self.by_topic.get(topic)?;
+        let retained = self.get(topic.as_str())?;
         match retained.body.as_ref()? {
             log::retained::Body::Position(position) => Some((position, retained.next_offset)),
             log::retained::Body::Message(_) => None,
@@ -250,8 +301,8 @@ impl RetainedMessages {
         &self,
         first: &str,
     ) -> impl Iterator<Item = (&TopicName, Option<&log::Message>)> {
-        self.by_topic.iter_from(first).map(|(topic, retained)| {
-            let message = message_of(retained);
+        self.by_topic.iter_from(first).map(|(topic, known)| {
+            let message = message_of(&known.retained);
             (topic, message.filter(|it| !it.publisher_user.is_empty()))
         })
     }
@@ -273,7 +324,7 @@ impl RetainedMessages {
             &retained.encode_to_vec(),
         );
         if has_left {
-            self.by_topic.insert(name, retained);
+            self.by_topic.insert(name, KeptRetained::saved(retained));
         } else {
             self.insert(name, retained);
         }
@@ -282,7 +333,7 @@ impl RetainedMessages {
     /// The retained messages of the topics for which `is_selected` returns true, sorted by the
     /// bytes of the topic.
     pub(crate) fn sorted(&self, is_selected: impl Fn(&str) -> bool) -> Vec<(&str, &log::Retained)> {
-        let all = self.by_topic.iter();
+        let all = self.iter();
         let mut found: Vec<(&str, &log::Retained)> = all
             .map(|(topic, retained)| (topic.as_str(), retained))
             .filter(|(topic, _)| is_selected(topic))
@@ -295,7 +346,7 @@ impl RetainedMessages {
     /// another shard does both from now on.
     pub(crate) fn leave_where(&mut self, is_selected: impl Fn(&str) -> bool) {
         let mut left = Vec::new();
-        for (topic, retained) in self.by_topic.iter() {
+        for (topic, retained) in self.iter() {
             if is_selected(topic.as_str()) {
                 left.push((topic.clone(), retained.clone()));
             }
@@ -336,7 +387,8 @@ impl RetainedMessages {
         mut visit: impl FnMut(&TopicName, &log::Retained) -> ControlFlow<()>,
     ) -> Option<ScanCursor> {
         self.by_topic
-            .scan(filter, cursor, visits_max, |topic, retained| {
+            .scan(filter, cursor, visits_max, |topic, known| {
+                let retained = &known.retained;
                 let expires = message_of(retained).and_then(expires_ms);
                 let is_over = expires.is_some_and(|expires| expires <= now_ms);
                 if is_over || retained.next_offset > below {
@@ -357,18 +409,19 @@ impl RetainedMessages {
     }
 }
 
-/// Like `clone_from`, but keeps the memory of the texts. If that were freed, the allocator would
-/// spread short-lived values over the memory of all devices, which is too large for the processor's
-/// cache.
+/// Like `clone_from` for a position of the same topic, but keeps the memory of the texts. If that
+/// were freed, the allocator would spread short-lived values over the memory of all devices, which
+/// is too large for the processor's cache.
 fn overwrite(old: &mut EnrichedPosition, new: &EnrichedPosition) {
+    debug_assert_eq!((&old.device, &old.region), (&new.device, &new.region));
     let reuse = |old: &mut String, new: &String| {
         old.clone_from(new);
         std::mem::take(old)
     };
     *old = EnrichedPosition {
         event_id: reuse(&mut old.event_id, &new.event_id),
-        device: reuse(&mut old.device, &new.device),
-        region: reuse(&mut old.region, &new.region),
+        device: std::mem::take(&mut old.device),
+        region: std::mem::take(&mut old.region),
         shard: reuse(&mut old.shard, &new.shard),
         position: new.position.clone(),
         fences: new.fences.clone(),

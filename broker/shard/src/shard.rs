@@ -1,7 +1,7 @@
 //! One shard on one replica, and the effect of each command on it.
 //!
-//! `log ─► **apply** ─► effects`. All durable state is written through `writes`;
-//! [`ShardState::restore`] reads it after a restart.
+//! `log ─► **apply** ─► effects`. All durable state is written through `writes`, some rows only by
+//! [`ShardState::save_rows`]. [`ShardState::restore`] reads it after a restart.
 
 mod check;
 mod crossing;
@@ -22,6 +22,7 @@ mod presence;
 mod queues;
 mod recording;
 mod region;
+mod saving;
 mod settings;
 mod stored_devices;
 mod view;
@@ -56,8 +57,8 @@ use crate::retained::RetainedMessages;
 use crate::session::StoredSessions;
 use crate::store::{Reads, Writes};
 
-/// The effects of a reported position: its message, its result and its event.
-const EFFECTS_OF_FIX: usize = 3;
+/// The effects of a reported position: its message, its result, its event, and perhaps an alert.
+const EFFECTS_OF_FIX: usize = 4;
 
 /// A shard's state.
 pub struct ShardState {
@@ -103,6 +104,8 @@ pub struct ShardState {
     history: Option<log::HistoryMeta>,
     days: HistoryDays,
     work: history_work::HistoryWork,
+    /// See [`ShardState::replaced_rows`].
+    replaced_rows: usize,
     is_outline: bool,
 }
 
@@ -173,6 +176,7 @@ impl ShardState {
             history: meta.history,
             days: HistoryDays::restore(store),
             work,
+            replaced_rows: 0,
             is_outline: false,
         }
     }
@@ -188,11 +192,14 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Applied {
-        self.apply_prepared(entry, None, writes, effects)
+        let applied = self.apply_prepared(entry, None, writes, effects);
+        self.save_rows(usize::MAX, writes);
+        applied
     }
 
-    /// Like [`ShardState::apply`]. `fences` has the change that [`take_only_fences`] took out of
-    /// the entry, if it did. The caller writes it afterwards, when the state is unlocked.
+    /// Like [`ShardState::apply`], but leaves [unsaved rows](ShardState::save_rows). `fences` has
+    /// the change that [`take_only_fences`] took out of the entry, if it did. The caller writes it
+    /// afterwards, when the state is unlocked.
     ///
     /// [`take_only_fences`]: crate::take_only_fences
     pub fn apply_prepared(

@@ -37,6 +37,11 @@ impl Replica {
     }
     /// Applies an entry as a node does, which locks the state only for `apply_prepared`.
     fn apply_in_steps(&mut self, entry: &log::Entry) -> (Vec<Reply>, Vec<Effect>) {
+        let result = self.apply_without_saving(entry);
+        self.state.save_rows(usize::MAX, &mut self.store);
+        result
+    }
+    fn apply_without_saving(&mut self, entry: &log::Entry) -> (Vec<Reply>, Vec<Effect>) {
         let (mut entry, mut effects) = (entry.clone(), Vec::new());
         let put = take_only_fences(&mut entry);
         let mut fences = put.map(|put| PreparedFences::new(self.state.fences().clone(), put));
@@ -140,6 +145,23 @@ proptest! {
             prop_assert_eq!(one.apply(entry), two.apply_in_steps(entry));
             prop_assert_eq!(&one.store, &two.store);
         }
+    }
+
+    #[test]
+    fn replicas_agree_whenever_they_save_their_rows(entries in entries(), counts in prop::collection::vec(0..12_usize, 1..20)) {
+        let (mut eager, mut late) = (Replica::new(), Replica::new());
+        for (entry, count) in entries.iter().zip(counts.iter().cycle()) {
+            prop_assert_eq!(eager.apply(entry), late.apply_without_saving(entry));
+            for (key, row) in eager.store.state.iter().filter(|(key, _)| ShardState::may_be_unsaved(key)) {
+                prop_assert_eq!(late.state.unsaved_row(key), Some(row.clone()));
+            }
+            let (before, count) = (late.state.unsaved_rows(), count.saturating_sub(8));
+            late.state.save_rows(count, &mut late.store);
+            prop_assert_eq!(late.state.unsaved_rows(), before.saturating_sub(count));
+            prop_assert!(late.state.unsaved_rows() > 0 || eager.store == late.store);
+        }
+        late.state.save_rows(usize::MAX, &mut late.store);
+        prop_assert_eq!(&eager.store, &late.store);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! `state ─► **judged state** ─► another engine, with the late positions ─► **adopt**`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::GeoEngine;
@@ -9,12 +10,8 @@ use crate::coordinate::Coordinate;
 use crate::device::{StateError, TrackedDevice};
 use crate::driving::Driving;
 use crate::fix::Fix;
+use crate::notes::{DecodedNotes, DeviceNotes};
 use crate::receiver::{self, Shift};
-
-/// The room for the notes of a device grows in these steps.
-const NOTES_STEP_BYTES: usize = 128;
-/// Notes that have become shorter keep their room up to this size.
-const REUSED_NOTES_BYTES_MAX: usize = 1024;
 
 /// The stored state of a device that has a position, without an engine.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,7 +42,7 @@ impl DeviceRecord {
             visits: inside
                 .map(|visit| (visit.fence, visit.entered_ms))
                 .collect(),
-            notes: device.notes,
+            notes: device.notes.bytes().into_owned(),
         })
     }
 }
@@ -54,23 +51,19 @@ impl GeoEngine {
     /// Bytes that the caller keeps with a device. They are stored with its state, and move to
     /// another shard with it. `None` if the device has no position here.
     #[must_use]
-    pub fn notes(&self, device: &str) -> Option<&[u8]> {
-        Some(&self.devices.get(device)?.device.notes)
+    pub fn notes(&self, device: &str) -> Option<Cow<'_, [u8]>> {
+        Some(self.devices.get(device)?.device.notes.bytes())
     }
 
-    /// Replaces the result of [`GeoEngine::notes`].
-    pub fn set_notes(&mut self, device: &str, notes: Vec<u8>) {
-        let Some(tracked) = self.devices.get_mut(device) else {
-            return;
-        };
-        let known = &mut tracked.device.notes;
-        // The allocator would hand the freed memory, which has left the processor's cache, to the
-        // next short-lived value.
-        if (notes.len()..=REUSED_NOTES_BYTES_MAX).contains(&known.capacity()) {
-            known.clone_from(&notes);
-        } else {
-            *known = Vec::with_capacity(notes.len().next_multiple_of(NOTES_STEP_BYTES));
-            known.extend(notes);
+    /// The same, to be changed. All calls for one engine must name the same type.
+    pub fn notes_mut<T: DecodedNotes>(&mut self, device: &str) -> Option<&mut T> {
+        Some(self.devices.get_mut(device)?.device.notes.decoded())
+    }
+
+    /// Deletes the result of [`GeoEngine::notes`].
+    pub fn clear_notes(&mut self, device: &str) {
+        if let Some(tracked) = self.devices.get_mut(device) {
+            tracked.device.notes = DeviceNotes::default();
         }
     }
 

@@ -10,10 +10,11 @@ impl GeoEngine {
     pub fn prefetch(&self, devices: &[&str]) {
         let states = self.prefetch_states(devices);
         self.positions.prefetch(devices);
-        for state in states {
+        for state in states.clone() {
             prefetch_lists(state);
-            prefetch(&*state.notes);
+            state.notes.prefetch();
         }
+        states.for_each(|state| state.notes.prefetch_parts());
     }
 
     /// Prefetches what [`GeoEngine::admit`] needs for the next fixes of `devices`.
@@ -21,7 +22,7 @@ impl GeoEngine {
         self.prefetch_states(devices).for_each(prefetch_lists);
     }
 
-    fn prefetch_states(&self, devices: &[&str]) -> impl Iterator<Item = &TrackedDevice> {
+    fn prefetch_states(&self, devices: &[&str]) -> impl Iterator<Item = &TrackedDevice> + Clone {
         let known = likely_entries(&self.devices, devices.iter());
         (known.iter()).for_each(|(_, tracked)| prefetch(tracked.as_ref()));
         known.into_iter().map(|(_, tracked)| &tracked.device)

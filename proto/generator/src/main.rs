@@ -22,9 +22,15 @@ fn write_messages(out_dir: &Path) -> Result<(), Box<dyn Error>> {
     }
     files.sort();
     let descriptors = protox::compile(files, ["schema"])?;
+    let messages = descriptors.file.iter().flat_map(|file| {
+        let names = file.message_type.iter().map(|message| message.name());
+        names.map(|name| format!(".{}.{name}", file.package()))
+    });
+    // Each fix extends its open block in place, which shared bytes do not allow.
+    let with_shared_bytes = messages.filter(|name| name != ".meridian.log.v1.OpenBlock");
     prost_build::Config::new()
         .out_dir(out_dir)
-        .bytes([".meridian"])
+        .bytes(with_shared_bytes)
         // Maps are encoded in key order, so that equal states are equal bytes on every replica.
         .btree_map(["."])
         // Few messages have publisher rules. A box keeps the others small.

@@ -43,7 +43,7 @@ pub(crate) struct BatchChanges {
     has_detached: bool,
     has_row_ranges: bool,
     has_purge: bool,
-    lowest_event: Option<u64>,
+    put_events: Option<Range<u64>>,
 }
 
 impl BatchChanges {
@@ -88,13 +88,13 @@ impl BatchChanges {
     pub(crate) fn put_event(&mut self, offset: u64, record: &[u8]) {
         let step = Step::Event(offset, self.copy(record));
         self.steps.push(step);
-        self.lowest_event = Some(self.lowest_event.map_or(offset, |low| low.min(offset)));
+        let known = self.put_events.take().unwrap_or(offset..offset);
+        self.put_events = Some(known.start.min(offset)..known.end.max(offset.saturating_add(1)));
     }
 
     pub(crate) fn purge_events_below(&mut self, offset: u64) {
         self.steps.push(Step::PurgeEvents(offset));
         self.has_purge = true;
-        self.lowest_event = Some(0);
     }
 
     /// The memory that these changes take.
@@ -124,7 +124,20 @@ impl BatchChanges {
 
     /// The events below this offset are unchanged.
     pub(crate) fn lowest_event(&self) -> u64 {
-        self.lowest_event.unwrap_or(u64::MAX)
+        match &self.put_events {
+            _ if self.has_purge => 0,
+            Some(events) => events.start,
+            None => u64::MAX,
+        }
+    }
+
+    /// A range with the offsets of all new and replaced events.
+    pub(crate) fn put_events(&self) -> Option<Range<u64>> {
+        self.put_events.clone()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.steps.is_empty()
     }
 
     fn at(&self, place: &Range<usize>) -> &[u8] {

@@ -4,11 +4,13 @@
 //! second, so `apply` does not wait for RocksDB. A crash loses these changes like those in the
 //! memory tables, and the log restores both. A reader of a state takes the waiting changes itself.
 
+mod whole_state;
+
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -22,6 +24,7 @@ use super::deferred_rows::DeferredRows;
 use super::keys::{APPLIED, prefix};
 use super::reclaim::{KeyRange, reclaim};
 use super::sections::StateAt;
+use super::unsaved_rows::{RowSource, UnsavedRows, Wholeness};
 use super::write_pace::WritePace;
 use crate::long_work::{in_place, long_work};
 use crate::random::spread_size;
@@ -56,6 +59,33 @@ pub(super) enum RowWrite {
     Later,
 }
 
+impl RowWrite {
+    fn is_now(self) -> bool {
+        matches!(self, RowWrite::Now | RowWrite::PacedNow)
+    }
+
+    fn is_paced(self) -> bool {
+        matches!(self, RowWrite::PacedNow | RowWrite::PacedWhenDue)
+    }
+}
+
+/// The changes that wait after one more batch of a group.
+pub(crate) struct ChangeBacklog {
+    group: Arc<GroupChanges>,
+    /// Whether that batch deletes rows or events in ranges.
+    has_ranges: bool,
+    own_bytes: usize,
+    all_bytes: usize,
+}
+
+/// Waiting batches that are being written.
+struct TakenBatches {
+    batches: Vec<BatchChanges>,
+    bytes: usize,
+    /// Whether they lack no unsaved row. Otherwise they must be deferred.
+    is_whole: bool,
+}
+
 /// By the key prefix of a group, the record of its applied index.
 type AppliedRecords = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -65,6 +95,7 @@ pub(crate) struct CollectedChanges {
     groups: Mutex<BTreeMap<String, Arc<GroupChanges>>>,
     /// The size of the waiting batches.
     bytes: AtomicUsize,
+    /// The size of the deferred rows and of the unsaved ones.
     deferred_bytes: AtomicUsize,
     deferred_bytes_max: usize,
     /// Wakes the thread of [`StateWriter`], which ends without it.
@@ -82,6 +113,7 @@ pub(crate) struct GroupChanges {
     turn: Mutex<DeferredRows>,
     /// The threads that wait for `turn`.
     turn_waiters: AtomicUsize,
+    source: Mutex<Option<Weak<dyn RowSource>>>,
 }
 
 impl GroupChanges {
@@ -90,8 +122,12 @@ impl GroupChanges {
         self.waiting.lock().purged_below
     }
 
+    fn name(&self) -> String {
+        String::from_utf8_lossy(self.prefix.strip_suffix(&[0]).unwrap_or_default()).into_owned()
+    }
+
     /// The caller has the turn, and must write the result.
-    fn take_waiting(&self) -> io::Result<(Vec<BatchChanges>, usize)> {
+    fn take_waiting(&self) -> io::Result<TakenBatches> {
         let mut waiting = self.waiting.lock();
         waiting.check().map(|()| waiting.take())
     }
@@ -116,13 +152,17 @@ struct Waiting {
     purged_below: u64,
     /// After a failed write, later changes must not be written: the state would have a gap.
     failure: Option<String>,
+    wholeness: Wholeness,
 }
 
 impl Waiting {
-    fn take(&mut self) -> (Vec<BatchChanges>, usize) {
+    fn take(&mut self) -> TakenBatches {
         self.lowest_in_writing = self.lowest_event.take();
-        let batches = std::mem::take(&mut self.batches);
-        (batches, std::mem::take(&mut self.bytes))
+        TakenBatches {
+            batches: std::mem::take(&mut self.batches),
+            bytes: std::mem::take(&mut self.bytes),
+            is_whole: self.wholeness.begin_write(),
+        }
     }
 
     fn check(&self) -> io::Result<()> {
@@ -154,9 +194,49 @@ impl CollectedChanges {
             waiting: Mutex::default(),
             turn: Mutex::default(),
             turn_waiters: AtomicUsize::new(0),
+            source: Mutex::default(),
         });
         groups.insert(group.to_owned(), Arc::clone(&new));
         new
+    }
+
+    /// Takes the changes of a batch of commands, which include its applied index, and lack the
+    /// `unsaved` rows. Returns `None`, and leaves the changes, if they must not lack any.
+    pub(crate) fn try_add(
+        &self,
+        group: Arc<GroupChanges>,
+        changes: &mut BatchChanges,
+        unsaved: UnsavedRows,
+    ) -> io::Result<Option<ChangeBacklog>> {
+        let mut waiting = group.waiting.lock();
+        waiting.check()?;
+        if !waiting.wholeness.admit(changes, unsaved) {
+            return Ok(None);
+        }
+        let has_ranges = changes.has_ranges();
+        self.add(&mut waiting, std::mem::take(changes), unsaved);
+        let (own_bytes, all_bytes) = (waiting.bytes, self.bytes.load(Ordering::Relaxed));
+        drop(waiting);
+        Ok(Some(ChangeBacklog {
+            group,
+            has_ranges,
+            own_bytes,
+            all_bytes,
+        }))
+    }
+
+    fn add(&self, waiting: &mut Waiting, changes: BatchChanges, unsaved: UnsavedRows) {
+        let before = std::mem::replace(&mut waiting.wholeness.unsaved, unsaved);
+        let grown = unsaved.bytes().wrapping_sub(before.bytes());
+        self.deferred_bytes.fetch_add(grown, Ordering::Relaxed);
+        if changes.is_empty() {
+            return;
+        }
+        let (lowest, bytes) = (waiting.lowest_event, changes.memory_bytes());
+        waiting.lowest_event = Some(lowest.unwrap_or(u64::MAX).min(changes.lowest_event()));
+        waiting.bytes += bytes;
+        waiting.batches.push(changes);
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// The memory that the changes of all groups take.
@@ -170,14 +250,14 @@ impl CollectedChanges {
     }
 
     /// Whether a group may keep its deferred rows, and defer further ones.
-    fn may_defer(&self, deferred: &mut DeferredRows, rows: RowWrite) -> bool {
+    fn may_defer(&self, deferred: &mut DeferredRows, unsaved: UnsavedRows, rows: RowWrite) -> bool {
         let now = Instant::now();
         match rows {
             RowWrite::Now | RowWrite::PacedNow => false,
             _ if deferred.is_paused(now) => false,
             RowWrite::Later => true,
-            _ if self.must_make_room(deferred) => {
-                deferred.note_full(now);
+            _ if self.must_make_room(deferred.bytes() + unsaved.bytes()) => {
+                deferred.note_full(unsaved, now);
                 false
             }
             RowWrite::WhenDue | RowWrite::PacedWhenDue => !deferred.is_due(now),
@@ -185,9 +265,9 @@ impl CollectedChanges {
     }
 
     /// Whether the memory for deferred rows is full, and a group has more than an equal share.
-    fn must_make_room(&self, deferred: &DeferredRows) -> bool {
+    fn must_make_room(&self, own_bytes: usize) -> bool {
         self.deferred_bytes.load(Ordering::Relaxed) > self.deferred_bytes_max
-            && deferred.bytes() > self.deferred_bytes_max / self.groups.lock().len()
+            && own_bytes > self.deferred_bytes_max / self.groups.lock().len()
     }
 
     /// Whether a pause in the write of `group` delays neither a reader nor `apply`.
@@ -203,35 +283,26 @@ impl CollectedChanges {
 }
 
 impl Database {
-    /// Takes the changes of a batch of commands, which include its applied index. `is_full`: the
-    /// disk needs the space of deleted rows at once.
-    pub(crate) fn collect(
+    /// Wakes the thread, or does its work if it does not keep up. `is_full`: the disk needs the
+    /// space of deleted rows at once.
+    pub(crate) fn relieve(
         self: &Arc<Self>,
-        group: &GroupChanges,
-        changes: BatchChanges,
+        backlog: ChangeBacklog,
         is_full: impl FnOnce() -> bool,
     ) -> io::Result<()> {
-        let (bytes, frees) = (changes.memory_bytes(), changes.has_ranges() && is_full());
-        let (before, own) = {
-            let mut waiting = group.waiting.lock();
-            waiting.check()?;
-            let lowest = waiting.lowest_event.unwrap_or(u64::MAX);
-            waiting.lowest_event = Some(lowest.min(changes.lowest_event()));
-            waiting.bytes += bytes;
-            waiting.batches.push(changes);
-            let before = self.collected.bytes.fetch_add(bytes, Ordering::Relaxed);
-            (before, waiting.bytes)
-        };
-        if frees {
+        let (group, all_bytes) = (&*backlog.group, backlog.all_bytes);
+        if backlog.has_ranges && is_full() {
+            let _whole = self.whole_state(group, RowWrite::Now)?;
             let write = || self.write_waiting(group, &mut group.lock_turn(), RowWrite::Now);
             let deleted = in_place(write)?;
             if !deleted.is_empty() {
                 reclaim(self, deleted);
             }
-        } else if before + bytes > self.collected.waiting_bytes_max() && own >= OWN_WRITE_BYTES_MIN
+        } else if all_bytes > self.collected.waiting_bytes_max()
+            && backlog.own_bytes >= OWN_WRITE_BYTES_MIN
         {
             drop(self.take_turn(group, RowWrite::WhenDue)?);
-        } else if before + bytes > WRITE_BYTES
+        } else if all_bytes > WRITE_BYTES
             && let Some(wake) = &*self.collected.wake.lock()
         {
             let _awake_already = wake.try_send(());
@@ -276,15 +347,32 @@ impl Database {
 
     fn write_all(&self, rows: RowWrite) -> io::Result<()> {
         let groups = self.collected.all();
-        (groups.iter()).try_for_each(|group| self.take_turn(group, rows).map(drop))
+        (groups.iter()).try_for_each(|group| self.write_unless_lost(group, rows))
+    }
+
+    /// A group that has lost its unsaved rows must not keep the others from being written.
+    fn write_unless_lost(&self, group: &GroupChanges, rows: RowWrite) -> io::Result<()> {
+        let whole = rows.is_now().then(|| self.try_whole_state(group, rows));
+        match whole.transpose()? {
+            Some(None) => Ok(()),
+            _whole => self.take_turn(group, rows).map(drop),
+        }
     }
 
     /// The regular write of the thread. It leaves a group that another thread is writing for the
     /// next time: to wait for it would end the pauses of that write.
     fn write_free_groups(&self) -> io::Result<()> {
         for group in self.collected.all() {
-            if let Some(mut turn) = group.turn.try_lock() {
-                self.write_waiting(&group, &mut turn, RowWrite::PacedWhenDue)?;
+            let Some(mut turn) = group.turn.try_lock() else {
+                continue;
+            };
+            self.write_waiting(&group, &mut turn, RowWrite::PacedWhenDue)?;
+            let unsaved = group.unsaved();
+            if unsaved.count > 0
+                && !(self.collected).may_defer(&mut turn, unsaved, RowWrite::PacedWhenDue)
+            {
+                drop(turn);
+                self.write_unless_lost(&group, RowWrite::PacedNow)?;
             }
         }
         Ok(())
@@ -316,6 +404,9 @@ impl Database {
         groups: &[Arc<GroupChanges>],
         rows: RowWrite,
     ) -> io::Result<(Snapshot<'_>, AppliedRecords)> {
+        let written = groups.iter().filter(|_| rows.is_now());
+        let whole = written.map(|group| self.whole_state(group, rows));
+        let _whole = whole.collect::<io::Result<Vec<_>>>()?;
         // Readers of all groups wait for the second round, so most is written before.
         (groups.iter()).try_for_each(|group| self.take_turn(group, rows).map(drop))?;
         let mut turns: Vec<_> = groups.iter().map(|group| group.lock_turn()).collect();
@@ -347,6 +438,7 @@ impl Database {
         group: &GroupChanges,
         fixed: impl FnOnce(),
     ) -> io::Result<Snapshot<'_>> {
+        let _whole = self.whole_state(group, RowWrite::Now)?;
         let mut turn = group.lock_turn();
         let taken = group.take_waiting()?;
         fixed();
@@ -387,12 +479,15 @@ impl Database {
     }
 
     /// Takes the waiting changes of `group`. RocksDB and the returned rows then have its state, and
-    /// do not change while the caller holds the lock.
+    /// do not change while the caller holds the lock. Rows may stay unsaved unless they are written
+    /// now.
     pub(super) fn take_turn<'a>(
         &self,
         group: &'a GroupChanges,
         rows: RowWrite,
     ) -> io::Result<MutexGuard<'a, DeferredRows>> {
+        let whole = rows.is_now().then(|| self.whole_state(group, rows));
+        let _whole = whole.transpose()?;
         let free = group.turn.try_lock();
         let mut turn = free.unwrap_or_else(|| in_place(|| group.lock_turn()));
         self.write_waiting(group, &mut turn, rows)?;
@@ -412,21 +507,24 @@ impl Database {
         &self,
         group: &GroupChanges,
         deferred: &mut DeferredRows,
-        (batches, bytes): (Vec<BatchChanges>, usize),
+        taken: TakenBatches,
         rows: RowWrite,
     ) -> io::Result<Vec<KeyRange>> {
-        let may_defer = self.collected.may_defer(deferred, rows);
+        let (batches, bytes, is_whole) = (taken.batches, taken.bytes, taken.is_whole);
+        let may_defer =
+            !is_whole || (self.collected).may_defer(deferred, UnsavedRows::default(), rows);
         if batches.is_empty() && (may_defer || deferred.is_empty()) {
+            (group.waiting.lock().wholeness).end_write(!deferred.is_empty());
             return Ok(Vec::new());
         }
         let (prefix, before) = (&group.prefix[..], deferred.bytes());
-        let is_paced =
-            matches!(rows, RowWrite::PacedNow | RowWrite::PacedWhenDue) && !deferred.is_empty();
+        let is_paced = rows.is_paced() && !deferred.is_empty();
         let may_pause = || is_paced && self.collected.has_time_for(group);
         let pace = &mut WritePace::new(&may_pause);
         let written = long_work(bytes, || {
             match may_defer && self.defer_rows(prefix, deferred, &batches)? {
                 true => Ok(Vec::new()),
+                false if !is_whole => Err(io::Error::other("its unsaved rows are missing")),
                 false => long_work(before, || {
                     self.write_batches(prefix, deferred, batches, pace)
                 }),
@@ -436,13 +534,14 @@ impl Database {
         (self.collected.deferred_bytes).fetch_add(grown, Ordering::Relaxed);
         self.collected.bytes.fetch_sub(bytes, Ordering::Relaxed);
         let failure = written.as_ref().err().map(|error| {
-            let name = String::from_utf8_lossy(prefix.strip_suffix(&[0]).unwrap_or_default());
+            let name = group.name();
             format!("the state of {name} could not be written: {error}")
         });
         {
             let mut waiting = group.waiting.lock();
             waiting.lowest_in_writing = None;
             waiting.purged_below = deferred.purged_below;
+            waiting.wholeness.end_write(!deferred.is_empty());
             waiting.failure.clone_from(&failure);
         }
         failure.inspect(|failure| self.failed(failure));

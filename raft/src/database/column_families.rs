@@ -27,6 +27,9 @@ const FILTER_BITS: f64 = 10.0;
 /// Each has events of all groups, so a compaction writes the whole next level again. A busy shard
 /// purges its events within minutes, and a late compaction finds many of them deleted.
 const EVENT_TABLES_PER_COMPACTION: i32 = 12;
+/// The same for the state. Each table has keys all over the next level, and a reader of a range
+/// searches in all of them.
+const STATE_TABLES_PER_COMPACTION: i32 = 8;
 
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +87,7 @@ pub(super) fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Optio
         options.set_block_based_table_factory(&tables);
         // Filters stay in memory, so the last level, which has most of the keys, gets none.
         options.set_optimize_filters_for_hits(true);
+        options.set_level_zero_file_num_compaction_trigger(STATE_TABLES_PER_COMPACTION);
     }
     if name == COLUMNS[Family::Events as usize] {
         options.set_level_zero_file_num_compaction_trigger(EVENT_TABLES_PER_COMPACTION);

@@ -1,4 +1,4 @@
-//! The newest rows of a group's state, which RocksDB gets about once a minute.
+//! The newest rows of a group's state, which RocksDB gets about every two minutes.
 //!
 //! `collected ─► **deferred rows** ─► RocksDB`. Each fix replaces the rows of its device. RocksDB
 //! would insert each version into its memory table, and write most of them to disk. Here a new
@@ -16,14 +16,15 @@ use smallvec::SmallVec;
 
 use super::changes::ChangedRow;
 use super::keys::USER;
+use super::unsaved_rows::UnsavedRows;
 use super::write_pace::WritePace;
 use crate::long_work::long_work;
 use crate::random::random;
 
 /// Longest time for which a row is deferred. A start after a crash applies these entries again.
-const WRITE_DELAY_MAX: Duration = Duration::from_secs(60);
+const WRITE_DELAY_MAX: Duration = Duration::from_secs(120);
 /// Each deferral is shorter by up to so much, so that the replicas do not write at the same time.
-const WRITE_SPREAD_MS: u64 = 15_000;
+const WRITE_SPREAD_MS: u64 = 30_000;
 /// A group defers nothing for this long if its rows have filled the memory before they repeated.
 const RESUME_DELAY: Duration = Duration::from_secs(600);
 /// The memory of a row beside its key and its value.
@@ -59,6 +60,8 @@ pub(super) struct DeferredRows {
     paused_until: Option<Instant>,
     /// The events below this offset are deleted together with the write of the rows.
     pub(super) purged_below: u64,
+    /// The offset behind the early events. It saves a search in each table of RocksDB.
+    pub(super) next_event: Option<u64>,
 }
 
 impl DeferredRows {
@@ -82,8 +85,8 @@ impl DeferredRows {
     }
 
     /// Notes that the rows must be written early, because there is no memory for more.
-    pub(super) fn note_full(&mut self, now: Instant) {
-        if self.replaced < self.values.len() {
+    pub(super) fn note_full(&mut self, unsaved: UnsavedRows, now: Instant) {
+        if self.replaced + unsaved.replaced < self.values.len() + unsaved.count {
             self.paused_until = Some(now + RESUME_DELAY);
         }
     }
@@ -187,7 +190,7 @@ mod tests {
         let now = Instant::now();
         for (second, is_paused) in [(b"a", false), (b"b", true)] {
             let mut rows = rows_with(&[b"a", second], now);
-            rows.note_full(now);
+            rows.note_full(UnsavedRows::default(), now);
             rows.clear(&mut WritePace::full_speed());
             assert_eq!(rows.is_paused(now), is_paused);
             assert!(!rows.is_paused(now + RESUME_DELAY));

@@ -26,6 +26,7 @@ pub(crate) mod space;
 mod state_batches;
 pub(crate) mod succession;
 pub(crate) mod table_import;
+pub(crate) mod unsaved_rows;
 mod write_pace;
 pub(crate) mod writer;
 

@@ -95,6 +95,9 @@ struct SpaceState {
     /// Set when the store is open.
     directory: OnceLock<OpenDirectory>,
     is_lost: AtomicBool,
+    /// The appends to the logs so far, and those after which the directory was looked at.
+    appends: AtomicU64,
+    checked_appends: AtomicU64,
 }
 
 /// The disk is full and the node is stopping. Nothing was written.
@@ -122,6 +125,8 @@ impl Space {
                 is_unmeasured: AtomicBool::new(false),
                 directory: OnceLock::new(),
                 is_lost: AtomicBool::new(false),
+                appends: AtomicU64::new(0),
+                checked_appends: AtomicU64::new(0),
             }),
         };
         space.measure_free();
@@ -154,6 +159,8 @@ impl Space {
                 is_unmeasured: AtomicBool::new(false),
                 directory: OnceLock::new(),
                 is_lost: AtomicBool::new(false),
+                appends: AtomicU64::new(0),
+                checked_appends: AtomicU64::new(0),
             }),
         }
     }
@@ -313,6 +320,21 @@ impl Space {
             now != before
         });
         free
+    }
+
+    /// Counts an append to a log, before its entries can be applied.
+    pub(crate) fn count_append(&self) {
+        self.shared.appends.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Notices a loss of the directory that has come before the last append. So the entries of one
+    /// batch tick share one look.
+    pub(crate) fn notice_loss_before_appends(&self) {
+        let appends = self.shared.appends.load(Ordering::Acquire);
+        if self.shared.checked_appends.load(Ordering::Acquire) < appends {
+            self.notice_loss();
+            (self.shared.checked_appends).fetch_max(appends, Ordering::AcqRel);
+        }
     }
 
     /// Looks whether the directory is lost, and returns [`Space::is_lost`].

@@ -44,7 +44,11 @@ impl Database {
             None if deferred.is_empty() => return Ok(false),
             None => {}
             // A start could not undo the change of an event that the stored state has.
-            Some((first, _)) if stored.has_any_from(*first)? => return Ok(false),
+            Some((first, _))
+                if deferred.next_event != Some(*first) && stored.has_any_from(*first)? =>
+            {
+                return Ok(false);
+            }
             Some((first, _)) => {
                 let mut batch = WriteBatch::with_capacity_bytes(events.bytes());
                 if deferred.is_empty() {
@@ -53,6 +57,7 @@ impl Database {
                 }
                 stored.put(&mut batch, &events.records, true);
                 (self.write_state(batch, &[], false)).map_err(io::Error::other)?;
+                deferred.next_event = events.records.last().map(|(last, _)| last + 1);
             }
         }
         deferred.purged_below = deferred.purged_below.max(events.purged_below);

@@ -416,6 +416,7 @@ impl RaftLogStorage<Types> for LogStore {
         if self.shared().cached_bytes > CACHED_BYTES_MAX {
             self.trim_cache(u64::MAX)?;
         }
+        self.storage.space().count_append();
         let mut entries: Vec<ConsensusEntry> = entries.into_iter().collect();
         for attachment in entries.iter_mut().filter_map(attachment_of) {
             *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));

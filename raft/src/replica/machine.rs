@@ -17,6 +17,7 @@ use crate::codec::{self, ApplyReply, Id, ProposedPayload, Types};
 use crate::long_work::long_work;
 use crate::replica::fingerprint::{Fingerprints, count_comparison};
 use crate::replica::log_store::{LogStore, payload_bytes};
+use crate::replica::shared_machine::SharedMachine;
 use crate::replica::snapshot::{self, SnapshotData};
 use crate::replica::term_starts::TermStarts;
 use crate::state_machine::{AnyMachine, AnyReply, Committed};
@@ -27,12 +28,13 @@ const BATCH_MAX: usize = 256;
 /// Bytes that are reserved for the changes, for each byte of the commands: a fix is written as an
 /// event, as the state of its device, and as its retained position.
 const WRITES_PER_COMMAND: usize = 8;
+/// The same while the last two stay unsaved.
+const EVENTS_PER_COMMAND: usize = 2;
 /// Bytes that are reserved for the applied index, and for the record that each entry changes.
 const WRITES_PER_BATCH: usize = 256;
 
 pub(crate) struct Machine {
-    /// `None` only while it is being restored.
-    user: Option<Box<dyn AnyMachine>>,
+    user: Arc<SharedMachine>,
     storage: Storage,
     group: String,
     log: LogStore,
@@ -48,7 +50,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn open(
-        mut user: Box<dyn AnyMachine>,
+        user: Box<dyn AnyMachine>,
         storage: Storage,
         group: &str,
         log: LogStore,
@@ -69,6 +71,7 @@ impl Machine {
             ));
         }
         let term_starts = TermStarts::read(&storage, group, applied)?;
+        let user = SharedMachine::new(user, &storage, group);
         user.restore(&reader);
         log.count_behind(applied.as_ref());
         let flushed = applied.map(|_| SnapshotMeta {
@@ -76,7 +79,7 @@ impl Machine {
             last_membership: membership.clone(),
         });
         Ok(Machine {
-            user: Some(user),
+            user,
             storage,
             group: group.to_owned(),
             log,
@@ -102,7 +105,7 @@ impl Machine {
 
     fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         // Acknowledgements follow, and other nodes can commit entries before this one flushes them.
-        self.storage.space().notice_loss();
+        self.storage.space().notice_loss_before_appends();
         let bytes = batch.iter().map(|(entry, _)| payload_bytes(entry)).sum();
         long_work(bytes, || self.apply_entries(batch))
     }
@@ -140,7 +143,10 @@ impl Machine {
             }));
         }
         let bytes = commands.iter().map(|command| command.payload.len());
-        let bytes = WRITES_PER_COMMAND * bytes.sum::<usize>();
+        let bytes = match self.user.has_unsaved_rows() {
+            true => EVENTS_PER_COMMAND * bytes.sum::<usize>(),
+            false => WRITES_PER_COMMAND * bytes.sum::<usize>(),
+        };
         let mut writes = StateWrites::with_capacity(bytes + WRITES_PER_BATCH);
         if has_new_leader {
             writes.put_term_starts(&self.term_starts.lock().to_bytes());
@@ -148,17 +154,10 @@ impl Machine {
         if fingerprint.is_some() {
             count_comparison(&self.storage, &self.group, &mut writes)?;
         }
-        let replies = if commands.is_empty() {
-            Vec::new()
-        } else {
-            self.user
-                .as_mut()
-                .expect("it was given back")
-                .apply(&commands, &mut writes)
-        };
         let applied =
             codec::applied_to_disk(self.applied.as_ref(), &self.membership).encode_to_vec();
-        writes.commit(&self.storage, &self.group, &applied)?;
+        let place = (&self.storage, self.group.as_str());
+        let replies = self.user.apply(&commands, (writes, &applied), place)?;
         if let Some(index) = fingerprint {
             self.fingerprints.take(&self.storage, &self.group, index);
         }
@@ -167,6 +166,15 @@ impl Machine {
             self.log.trim_cache(applied.index())?;
         }
         Ok(())
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        let (store, group) = (&self.storage.inner, &self.group);
+        if !store.save_rows(&store.collected.of(group), usize::MAX) {
+            tracing::warn!(%group, "A replica has stopped without its newest rows; the next start restores them from the log");
+        }
     }
 }
 
@@ -246,22 +254,21 @@ impl RaftStateMachine<Types> for Machine {
             return Err(io::Error::other("the state on disk is the snapshot"));
         };
         let (storage, group) = (self.storage.clone(), self.group.clone());
-        let mut user = self.user.take().expect("it was given back");
+        let user = Arc::clone(&self.user);
         let term_starts = self.term_starts();
         let installed = tokio::task::spawn_blocking(move || {
             let applied = snapshot::install(&storage, &group, received)?;
             user.restore(&storage.reader(&group));
             let (applied, membership) = codec::applied_from_disk(&applied)?;
             *term_starts.lock() = TermStarts::read(&storage, &group, applied)?;
-            io::Result::Ok((user, (applied, membership)))
+            io::Result::Ok((applied, membership))
         });
         let installed = installed
             .await
             .map_err(io::Error::other)
             .and_then(|done| done);
         match installed {
-            Ok((user, (applied, membership))) => {
-                self.user = Some(user);
+            Ok((applied, membership)) => {
                 self.applied = applied;
                 self.membership = membership.clone();
                 self.flushed = Some(SnapshotMeta {

@@ -14,6 +14,7 @@ pub(crate) mod network;
 pub(crate) mod purge;
 pub(crate) mod rpc_handler;
 mod section_copy;
+pub(crate) mod shared_machine;
 pub(crate) mod snapshot;
 pub(crate) mod stand_in;
 pub(crate) mod status;

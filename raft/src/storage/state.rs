@@ -13,13 +13,14 @@ use tokio::sync::watch;
 use super::Storage;
 use crate::attachment::Attachment;
 use crate::database::changes::BatchChanges;
-use crate::database::collected::GroupChanges;
+use crate::database::collected::{ChangeBacklog, GroupChanges};
 use crate::database::event_blocks::EventRows;
 use crate::database::keys::{
     APPLIED, ATTACHED, COMPARISONS, GAP, SECTION, TERM_STARTS, USER, starting_with,
 };
 use crate::database::sections::user_key;
 use crate::database::space::SpaceLevel;
+use crate::database::unsaved_rows::UnsavedRows;
 use crate::database::{Database, Family};
 use crate::storage::stand_in::{StateStandIn, WritesStandIn};
 
@@ -146,15 +147,53 @@ impl StateWrites {
 
     /// Makes these changes a part of the state of `group`, together with its applied index. A
     /// failure was reported to the store.
-    pub(crate) fn commit(self, storage: &Storage, group: &str, applied: &[u8]) -> io::Result<()> {
+    pub(crate) fn commit(
+        mut self,
+        storage: &Storage,
+        group: &str,
+        applied: &[u8],
+    ) -> io::Result<()> {
+        let committed = self.try_commit((storage, group), applied, UnsavedRows::default())?;
+        committed.expect("they lack no row").relieve(storage)
+    }
+
+    /// The same without any wait, for changes that lack the `unsaved` rows. Returns `None`, and
+    /// keeps the changes, if the store needs these rows now.
+    pub(crate) fn try_commit(
+        &mut self,
+        (storage, group): (&Storage, &str),
+        applied: &[u8],
+        unsaved: UnsavedRows,
+    ) -> io::Result<Option<CommittedWrites>> {
         // A stand-in has applied the writes already.
-        let WritesTo::Engine(mut changes) = self.0 else {
-            return Ok(());
+        let WritesTo::Engine(changes) = &mut self.0 else {
+            return Ok(Some(CommittedWrites(None)));
         };
         changes.put((APPLIED, &[]), applied);
-        let (store, space) = (&storage.inner, storage.space());
+        let collected = &storage.inner.collected;
+        let backlog = collected.try_add(collected.of(group), changes, unsaved)?;
+        Ok(backlog.map(|backlog| CommittedWrites(Some(backlog))))
+    }
+
+    /// Takes the changes so far. A stand-in has none.
+    pub(crate) fn take_changes(&mut self) -> BatchChanges {
+        match &mut self.0 {
+            WritesTo::Engine(changes) => std::mem::take(changes),
+            WritesTo::StandIn(_) => BatchChanges::default(),
+        }
+    }
+}
+
+/// The result of [`StateWrites::try_commit`].
+#[must_use]
+pub(crate) struct CommittedWrites(Option<ChangeBacklog>);
+
+impl CommittedWrites {
+    /// Writes the changes if too many wait, or if the disk needs the space of deleted rows.
+    pub(crate) fn relieve(self, storage: &Storage) -> io::Result<()> {
+        let space = storage.space();
         let is_full = || space.level() > SpaceLevel::Ample && !space.is_lost();
-        store.collect(&store.collected.of(group), changes, is_full)
+        (self.0).map_or(Ok(()), |backlog| storage.inner.relieve(backlog, is_full))
     }
 }
 
@@ -213,6 +252,20 @@ impl StateReader {
                 found
             }
         }
+    }
+
+    /// The same for a row that the state machine may have left unsaved. Waits while the machine
+    /// applies a batch, so the caller must hold none of its locks.
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    #[must_use]
+    pub fn get_with_unsaved(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let unsaved = match &self.0 {
+            ReadsFrom::Engine(engine) => engine.group.unsaved_row(key),
+            ReadsFrom::StandIn(_) => None,
+        };
+        unsaved.or_else(|| self.get(key))
     }
 
     /// Calls `visit` with each key of `keys` and its value, until it returns false.

@@ -253,6 +253,7 @@ impl ReplicaStandIn for Replica {
                 [] => Vec::new(),
                 _ => self.machine.lock().apply(commands, &mut writes),
             };
+            self.machine.lock().save_rows(usize::MAX, &mut writes);
             let first = self.applied_index().map_or(0, |last| last + 1);
             *self.position.lock() = position;
             self.observe(first);

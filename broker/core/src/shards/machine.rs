@@ -7,7 +7,7 @@ use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_base::free_pages;
 use meridian_proto::NodeId;
-use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
+use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, UnsavedRows, long_work};
 use meridian_shard::facts::{DEVICES_BY_TENANT, SEVERITIES};
 use meridian_shard::{
     Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences, Reads,
@@ -93,6 +93,13 @@ impl ShardMachine {
         self.applying_index.load(Ordering::Acquire)
     }
 
+    /// Calls `work` with the state to which entries are applied.
+    fn with_state<T>(&self, work: impl FnOnce(&mut ShardState) -> T) -> T {
+        let aside = self.usage.aside.lock();
+        let state = aside.as_ref().map_or(&self.state, |aside| &aside.state);
+        work(&mut state.lock())
+    }
+
     /// Applies an entry. The state is locked for one entry at a time, and not during the long work
     /// on fences, because connections need it, too.
     fn apply_one(
@@ -102,7 +109,7 @@ impl ShardMachine {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         let Some(put) = take_only_fences(&mut entry) else {
-            return state.lock().apply(entry, store, effects);
+            return state.lock().apply_prepared(entry, None, store, effects);
         };
         let before = state.lock().fences().clone();
         long_work(before.bytes(), || {
@@ -184,6 +191,21 @@ impl StateMachine for ShardMachine {
             self.unapplied.applied(index, applied);
         }
         entries.iter().map(|_| ()).collect()
+    }
+
+    fn unsaved_rows(&self) -> UnsavedRows {
+        self.with_state(|state| UnsavedRows {
+            count: state.unsaved_rows(),
+            replaced: state.replaced_rows(),
+        })
+    }
+
+    fn unsaved_row(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.with_state(|state| state.unsaved_row(key))
+    }
+
+    fn save_rows(&mut self, count_max: usize, writes: &mut StateWrites) {
+        self.with_state(|state| state.save_rows(count_max, &mut Store(writes)));
     }
 
     fn restore(&mut self, reader: &StateReader) {
@@ -387,7 +409,10 @@ impl Reads for StateSource<'_> {
 
 impl Rows for StateSource<'_> {
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.0.get(key)
+        match ShardState::may_be_unsaved(key) {
+            true => self.0.get_with_unsaved(key),
+            false => self.0.get(key),
+        }
     }
 
     fn scan_range(

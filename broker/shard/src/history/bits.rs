@@ -31,8 +31,14 @@ impl BitWriter {
         self.bytes
     }
 
+    /// Completes the byte that is begun, and returns the number of all bytes.
+    pub(super) fn whole_bytes(&mut self) -> usize {
+        self.append(&[]);
+        self.bytes.len()
+    }
+
     /// Completes the byte that is begun, and writes whole ones behind it.
-    pub(super) fn append(&mut self, bytes: &[u8]) {
+    fn append(&mut self, bytes: &[u8]) {
         if self.pending_bits > 0 {
             let begun = self.pending_bits.div_ceil(8) as usize;
             self.bytes

@@ -1,7 +1,7 @@
 //! The points of a block that is not full yet, in a form to which one more is added quickly.
 //!
-//! `point ─► **open block** ─► block`. The bytes are written with the state of the device for each
-//! fix, so they must be short, too. They begin with the newest point in full. Then each point
+//! `point ─► **open block** ─► block`. The bytes are a part of the state of the device, so they
+//! must be short, too. They begin with the newest point in full. Then each point
 //! follows as its differences from the point before, and with its texts if they have changed.
 
 use std::sync::Arc;
@@ -51,11 +51,11 @@ const IN_BITS: i64 = 2;
 
 const DAMAGED: &str = "an open block of a track is damaged";
 
-/// The bytes of an open block with one more point. An empty block has no bytes.
+/// Adds a point to the bytes of an open block. An empty block has no bytes.
 ///
 /// # Panics
 /// If the bytes are no open block. The store's checksums protect them.
-pub(super) fn with_point(bytes: &[u8], point: &TrackPoint) -> Vec<u8> {
+pub(super) fn add_point(bytes: &mut Vec<u8>, point: &TrackPoint) {
     let mut reader = BitReader::new(bytes);
     let (before, texts_before) = match bytes.is_empty() {
         true => Default::default(),
@@ -64,18 +64,25 @@ pub(super) fn with_point(bytes: &[u8], point: &TrackPoint) -> Vec<u8> {
     let (words, texts) = (words_of(point), texts_of(point));
     let likely = expected(&before, &words);
     let differences = std::array::from_fn(|at| words[at].wrapping_sub(likely[at]));
-    let mut writer = BitWriter::with_capacity(bytes.len() + 2 * (texts.len() + 100));
+    let mut writer = BitWriter::with_capacity(2 * (texts.len() + 100));
     write_record(&mut writer, &words, &texts);
-    writer.append(reader.finish());
+    let newest_bytes = writer.whole_bytes();
     let changed: &[u8] = if texts == texts_before { &[] } else { &texts };
     write_record(&mut writer, &differences, changed);
-    writer.finish()
+    let records = writer.finish();
+    let earlier = bytes.len() - reader.finish().len()..bytes.len();
+    let end = newest_bytes + earlier.len();
+    bytes.resize(end.max(earlier.end), 0);
+    bytes.copy_within(earlier, newest_bytes);
+    bytes[..newest_bytes].copy_from_slice(&records[..newest_bytes]);
+    bytes.truncate(end);
+    bytes.extend_from_slice(&records[newest_bytes..]);
 }
 
 /// The points of an open block, in the order in which they were added.
 ///
 /// # Panics
-/// Like [`with_point`].
+/// Like [`add_point`].
 pub(super) fn points(bytes: &[u8]) -> Vec<TrackPoint> {
     read_points(BitReader::new(bytes)).expect(DAMAGED)
 }
@@ -286,7 +293,8 @@ mod tests {
         ) {
             // A repetition has the texts of the point before.
             let added = [&some[..1], &some[..]].concat();
-            let bytes = added.iter().fold(Vec::new(), |bytes, point| with_point(&bytes, point));
+            let mut bytes = Vec::new();
+            added.iter().for_each(|point| add_point(&mut bytes, point));
             prop_assert_eq!(&points(&bytes), &added);
             let full = block::encode(&added, 7);
             prop_assert!(block::times(&full).iter().eq(added.iter().map(|one| &one.fix.ts_ms)));

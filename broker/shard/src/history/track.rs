@@ -1,13 +1,14 @@
 //! Adds points to the track of a device, and notes the work that they cause.
 //!
-//! `apply ─► **track** ─► blocks`. The newest points are in the state of the device, which is
-//! written with each logged fix anyway. A full block becomes a row.
+//! `apply ─► **track** ─► blocks`. The newest points are in the state of the device, which
+//! each logged fix changes anyway. A full block becomes a row.
 //!
 //! A row takes at least the work of a fix. If all devices wrote one within the same interval, that
 //! work would delay the positions of a fleet. So their blocks end at different points, and a block
 //! that ends at the same time for all of them waits.
 
-use meridian_geo_engine::Coordinate;
+use meridian_geo_engine::{Coordinate, DecodedNotes};
+use meridian_prefetch::prefetch;
 use prost::Message as _;
 
 use super::block::{self, POINTS_MAX};
@@ -33,6 +34,26 @@ const WAITING_SPREAD_POINTS: u32 = 16;
 pub(crate) fn from_notes(notes: &[u8]) -> log::DeviceTrack {
     // Only this module writes notes, and the store's checksums protect them.
     log::DeviceTrack::decode(notes).unwrap_or_default()
+}
+
+/// The track as the notes of its device.
+#[derive(Debug)]
+pub(crate) struct TrackNotes(pub(crate) log::DeviceTrack);
+
+impl DecodedNotes for TrackNotes {
+    fn from_bytes(bytes: &[u8]) -> Self {
+        TrackNotes(from_notes(bytes))
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        self.0.encode_to_vec()
+    }
+
+    fn prefetch_parts(&self) {
+        let track = &self.0;
+        (track.reported.iter()).for_each(|open| prefetch(&*open.points));
+        (track.shards.iter()).for_each(|shard| prefetch(shard.as_str()));
+    }
 }
 
 /// The blocks of a track that are no rows yet, oldest first: the kind of the row, the hour, and the
@@ -102,7 +123,7 @@ pub(crate) fn reopen(track: &mut log::DeviceTrack, from_ms: i64, period_ms: i64,
 
 /// The track of one device while a command changes it.
 pub(crate) struct TrackWriter<'a> {
-    pub(crate) track: log::DeviceTrack,
+    pub(crate) track: &'a mut log::DeviceTrack,
     /// The key of the device.
     pub(crate) device: &'a str,
     pub(crate) moves: u64,
@@ -167,7 +188,7 @@ impl TrackWriter<'_> {
             open.unused_points = hash_of(self.device) % POINTS_MAX as u32;
         }
         open.point_count += 1;
-        open.points = open_block::with_point(&open.points, &point).into();
+        open_block::add_point(&mut open.points, &point);
         if ((open.point_count + open.unused_points) as usize) < POINTS_MAX {
             *self.open_block(kind) = Some(open);
         } else if is_staggered {
@@ -199,7 +220,7 @@ impl TrackWriter<'_> {
 
     /// See [`reopen`].
     pub(crate) fn reopen(&mut self, from_ms: i64) {
-        reopen(&mut self.track, from_ms, self.rules.period_ms, self.now_ms);
+        reopen(self.track, from_ms, self.rules.period_ms, self.now_ms);
     }
 
     /// Writes the checkpoint of the hour of a reported point.
@@ -239,7 +260,7 @@ impl TrackWriter<'_> {
         self.track.waiting.push(log::WaitingBlock {
             hour: self.track.hour,
             is_held: kind == keys::HELD,
-            points: open.points,
+            points: open.points.into(),
             // Not the bits of `unused_points`, whose effect the delay would cancel.
             delay_points: hash_of(self.device) / POINTS_MAX as u32 % WAITING_SPREAD_POINTS,
         });

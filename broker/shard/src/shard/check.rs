@@ -29,6 +29,7 @@ impl ShardState {
         self.connections.check();
         self.choices.check();
         self.engine.check();
+        self.engine.check_saved();
     }
 
     /// The devices of sealed regions are set aside, and no others.

@@ -65,7 +65,8 @@ impl ShardState {
             // Always readable: this engine has just written it.
             let _readable = self.engine.restore_device(&key, &state);
             // The history so far stays under the former key.
-            self.engine.set_notes(&key, Vec::new());
+            self.engine.clear_notes(&key);
+            self.save_device(&key, writes);
         }
         key
     }

@@ -15,7 +15,6 @@ use crate::convert::{
 };
 use crate::device_topics::position_topic;
 use crate::effect::{Effect, FixResult, Reply};
-use crate::encoded_position::EncodedPosition;
 use crate::event::event_id;
 use crate::history::{PointRole, PublishedPoint, TrackPoint};
 use crate::keys;
@@ -249,13 +248,13 @@ impl ShardState {
         let (device, region) = (device_name(publish.key), publish.region);
         let position = self.enrich(device, region, fix, publish.received_ms, report);
         let published = self.settings.history.map(|_| PublishedPoint::of(&position));
-        let position = EncodedPosition::new(position);
         if !report.late {
-            self.retained
-                .put_position(&position_topic(region, device), &position, writes);
+            let topic = position_topic(region, device);
+            let is_replacing = self.retained.put_position(&topic, &position);
+            self.replaced_rows += usize::from(is_replacing);
         }
-        let event = position.into_event(self.now_ms);
-        self.events.append_encoded(event, writes, effects);
+        let body = log::event::Body::Position(position);
+        self.events.append(self.now_ms, body, writes, effects);
         published
     }
 
@@ -359,16 +358,6 @@ impl ShardState {
             }
         }
         Reply::Done
-    }
-
-    pub(super) fn save_device(&mut self, device: &str, writes: &mut dyn Writes) {
-        for page in self.engine.take_pages(device) {
-            let slot = u64::from(page.slot);
-            writes.put(&keys::numbered(keys::IDS, device, slot), &page.to_bytes());
-        }
-        if let Some(state) = self.engine.device_state(device) {
-            writes.put(&keys::named(keys::DEVICE, device), &state);
-        }
     }
 }
 

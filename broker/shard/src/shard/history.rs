@@ -48,7 +48,7 @@ impl ShardState {
         }
         self.days.change(&repair.rows, writes);
         let moves = self.with_track(device, writes, |writer| {
-            writer.track = repair.track.unwrap_or_default();
+            *writer.track = repair.track.unwrap_or_default();
             writer.moves
         });
         for correction in repair.corrections {
@@ -153,7 +153,7 @@ impl ShardState {
         self.with_track(device, writes, |writer| {
             let open_hour = closed.open_from_ms.map_or(i64::MAX, hour_of);
             writer.flush_before(open_hour);
-            let track = &mut writer.track;
+            let track = &mut *writer.track;
             if open_hour >= hour_of(last_ms) {
                 track.open_extent = track.hour_extent.or(track.open_extent);
             }

@@ -63,7 +63,7 @@ impl HistoryWork {
     pub(super) fn note_stored(&mut self, device: &str, engine: &GeoEngine) {
         self.note_changed(
             device,
-            &track::from_notes(engine.notes(device).unwrap_or_default()),
+            &track::from_notes(&engine.notes(device).unwrap_or_default()),
         );
     }
 }
@@ -192,7 +192,7 @@ impl ShardState {
     /// Panics if a search by place would miss a device, or find one that is not here.
     pub(super) fn check_open_devices(&self) {
         let open = self.engine.devices().filter_map(|(device, _)| {
-            let track = track::from_notes(self.engine.notes(device)?);
+            let track = track::from_notes(&self.engine.notes(device)?);
             Some((device, track.open_from_ms.zip(track.open_extent)?))
         });
         self.work.open.check(open);
@@ -201,9 +201,7 @@ impl ShardState {
     /// The track of a device that is in this shard.
     pub(super) fn track_here(&self, device: &str) -> Option<log::DeviceTrack> {
         let is_here = matches!(self.engine.residence(device), Residence::Here { .. });
-        self.engine
-            .notes(device)
-            .filter(|_| is_here)
-            .map(track::from_notes)
+        let notes = self.engine.notes(device).filter(|_| is_here)?;
+        Some(track::from_notes(&notes))
     }
 }

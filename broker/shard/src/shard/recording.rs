@@ -6,7 +6,6 @@ use meridian_geo_engine::{
     AlertKind, Class, Fix, Observation, RejectReason, Suppressed, Travel, distance_m,
 };
 use meridian_proto::v1;
-use prost::Message as _;
 
 use super::ShardState;
 use crate::convert::{fix_from_log, suppressed_from_log};
@@ -14,7 +13,7 @@ use crate::effect::Effect;
 use crate::event::event_id;
 use crate::history::days::alert_rows;
 use crate::history::keys::hour_of;
-use crate::history::track::{self, TrackWriter};
+use crate::history::track::{TrackNotes, TrackWriter};
 use crate::history::way::{self, WayStep};
 use crate::history::{PointRole, PublishedPoint, TrackPoint};
 use crate::log::{self, event};
@@ -33,28 +32,28 @@ impl ShardState {
         writes: &mut dyn Writes,
         change: impl FnOnce(&mut TrackWriter<'_>) -> T,
     ) -> Option<T> {
-        let Some((rules, notes)) = self.settings.history.zip(self.engine.notes(device)) else {
+        let moves = self.engine.residence(device).moves().unwrap_or(0);
+        let rules = self.settings.history;
+        let notes = rules.and_then(|_| self.engine.notes_mut(device));
+        let Some((rules, TrackNotes(track))) = rules.zip(notes) else {
             // A new shard may get a device before it gets its settings.
             self.work.note_stored(device, &self.engine);
             return None;
         };
-        let mut writer = TrackWriter {
+        let result = change(&mut TrackWriter {
             rules,
             staggers_blocks: self.settings.staggers_blocks,
-            track: track::from_notes(notes),
+            track,
             device,
-            moves: self.engine.residence(device).moves().unwrap_or(0),
+            moves,
             now_ms: self.now_ms,
             days: &mut self.days,
             writes,
-        };
-        let result = change(&mut writer);
-        let mut track = writer.track;
+        });
         if !track.shards.contains(&self.shard) {
             track.shards.push(self.shard.clone());
         }
-        self.work.note_changed(device, &track);
-        self.engine.set_notes(device, track.encode_to_vec());
+        self.work.note_changed(device, track);
         Some(result)
     }
 

@@ -1,3 +1,5 @@
+mod unsaved;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
