@@ -4,7 +4,7 @@
 //!
 //! A position waits for the tick anyway. If it waits in the kernel, it wakes no thread, and the
 //! code that reads it is in the processor's cache from the position before. The poller is a runtime
-//! without tasks: the connections stay in the runtime of the clients, and only their sockets move.
+//! without tasks: only the sockets move to it, and the connections run in other threads.
 
 use std::io;
 use std::sync::{Arc, OnceLock};

@@ -6,7 +6,7 @@
 pub(crate) mod kept_passwords;
 mod listeners;
 mod services;
-mod shard_threads;
+mod threads;
 mod watched;
 mod witness;
 
@@ -35,8 +35,8 @@ use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_raft::wait_until_free;
 use services::{NodeServices, auth_paths};
-pub use shard_threads::start_shard_threads;
-use shard_threads::within;
+use threads::within;
+pub use threads::{start_device_threads, start_shard_threads};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -213,6 +213,13 @@ impl Server {
             .map(|http| (ListenerKind::Api, http.address));
         let for_clients = self.listeners.iter();
         (for_clients.map(|(kind, listener)| (*kind, listener.address))).chain(api)
+    }
+
+    /// Lets the connections that wait for batch ticks move to these threads from now on.
+    pub fn serve_devices_in(&self, threads: Option<&Handle>) {
+        if let Some(threads) = threads {
+            (self.node.shards.device_threads).get_or_init(|| threads.clone());
+        }
     }
 
     /// Stops in the reverse order: new clients and requests, sinks, connected clients, the store.

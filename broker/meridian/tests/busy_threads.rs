@@ -60,6 +60,22 @@ fn each_log_commits_while_the_threads_of_the_clients_are_busy() {
 }
 
 #[test]
+fn a_node_is_overloaded_while_many_devices_wait_for_their_threads() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = BusyNode::start(&folder);
+    // No thread runs the tasks of this runtime.
+    let devices = Builder::new_current_thread().build().unwrap();
+    node.server.serve_devices_in(Some(devices.handle()));
+    for _ in 0..1000 {
+        devices.spawn(async {});
+    }
+    let problems = &node.server.node.cluster.problems;
+    let is_reported = || (problems.remedies().iter()).any(|one| one.code == "overloaded");
+    assert!(becomes_true(TIMEOUT, is_reported));
+    node.stop();
+}
+
+#[test]
 fn a_node_is_overloaded_while_many_clients_wait_for_its_threads() {
     let folder = tempfile::tempdir().unwrap();
     let node = BusyNode::start(&folder);

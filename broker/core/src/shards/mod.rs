@@ -330,6 +330,8 @@ pub struct Shards {
     pub has_own_sinks: AtomicBool,
     /// The runtime that serves the clients. A simulation has none.
     pub client_threads: OnceLock<tokio::runtime::Handle>,
+    /// The runtime that takes over the connections which wait for batch ticks, if there is one.
+    pub device_threads: OnceLock<tokio::runtime::Handle>,
     /// See [`Shards::full_queue_wait`].
     full_queue_wait: Mutex<Option<Duration>>,
     overloads: Mutex<absence_delay::Overloads>,
@@ -355,6 +357,7 @@ impl Shards {
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
             client_threads: OnceLock::new(),
+            device_threads: OnceLock::new(),
             full_queue_wait: Mutex::default(),
             overloads: Mutex::default(),
             have_format_7: AtomicBool::new(false),

@@ -6,12 +6,13 @@
 //! operator, the listeners, which then accept few new connections, and the leaders, which delay the
 //! alerts for silent devices.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meridian_base::problems::Problems;
 use meridian_base::runtime;
 use meridian_proto::NodeId;
+use tokio::runtime::Handle;
 
 use super::Shards;
 
@@ -93,20 +94,22 @@ pub async fn run(shards: Arc<Shards>, problems: Problems) {
 
 /// Whether the threads of the clients are far behind. The queues of the shards then stay short.
 async fn clients_wait_for_threads(shards: &Shards) -> bool {
-    let Some(threads) = shards.client_threads.get() else {
-        return false;
-    };
-    if threads.metrics().global_queue_depth() < WAITING_TASKS_MIN {
+    let runtimes = [&shards.client_threads, &shards.device_threads].map(OnceLock::get);
+    let is_crowded =
+        |threads: &&Handle| threads.metrics().global_queue_depth() >= WAITING_TASKS_MIN;
+    let crowded = runtimes.into_iter().flatten().filter(is_crowded);
+    let last_in_line = Vec::from_iter(crowded.map(|threads| threads.spawn(async {})));
+    if last_in_line.is_empty() {
         return false;
     }
-    let last_in_line = runtime::timeout(QUEUE_LATENCY_MAX, threads.spawn(async {}));
-    last_in_line.await.is_err()
+    let served = runtime::timeout(QUEUE_LATENCY_MAX, runtime::join_all(last_in_line));
+    served.await.is_err()
 }
 
 /// The time for which the average thread of the shards has had work. Unlike CPU time, it includes
 /// the waits for a processor that is shared or limited. A simulation has no such threads.
 fn busy_time() -> Duration {
-    let Ok(threads) = tokio::runtime::Handle::try_current() else {
+    let Ok(threads) = Handle::try_current() else {
         return Duration::ZERO;
     };
     let metrics = threads.metrics();

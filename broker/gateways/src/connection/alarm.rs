@@ -7,6 +7,9 @@ use meridian_base::runtime::{self, Timer};
 
 /// Stands for "no deadline": longer than any deadline of a connection.
 const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The timer is not put off for a nearer deadline, which may be that of a poll that each event sets
+/// anew.
+const PUT_OFF_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Number of calls of [`DeadlineTimer::poll_in_turn`] for one look at the timer, which costs more
 /// than counting.
 const TURN: u8 = 64;
@@ -27,13 +30,20 @@ impl DeadlineTimer {
         }
     }
 
-    /// Goes off at `deadline`, or earlier: a wake-up too many costs less than moving the timer with
-    /// each packet. With `None`, it does not go off until it is set again.
-    pub(super) fn set(&mut self, deadline: Option<Instant>) {
+    /// Goes off at `deadline`, or earlier. With `None`, it does not go off until it is set again.
+    ///
+    /// To move the timer with each packet costs much, and so does to wake a thread for each device
+    /// once in its keep-alive time. So the timer is put off when it is nearer to `now` than to a
+    /// distant `deadline`.
+    pub(super) fn set(&mut self, deadline: Option<Instant>, now: Instant) {
+        let before = self.timer.deadline();
+        let puts_off = |deadline: Instant| {
+            deadline - now >= PUT_OFF_TIMEOUT_MIN && before - now < deadline - before
+        };
         match deadline {
-            Some(deadline) if deadline < self.timer.deadline() => self.timer.reset(deadline),
+            Some(deadline) if deadline < before || puts_off(deadline) => self.timer.reset(deadline),
             Some(_) => {}
-            None if self.timer.deadline() < runtime::now() + UNLIMITED_TIMEOUT / 2 => self.rest(),
+            None if before < now + UNLIMITED_TIMEOUT / 2 => self.rest(),
             None => {}
         }
     }
@@ -83,7 +93,7 @@ mod tests {
         tokio::time::sleep_until(alarm.timer.deadline().into()).await;
         assert!(goes_off(&mut alarm).await);
         assert!(!goes_off(&mut alarm).await);
-        alarm.set(None);
+        alarm.set(None, Instant::now());
         assert!(!goes_off(&mut alarm).await);
     }
 
@@ -106,7 +116,7 @@ mod tests {
     async fn an_alarm_that_is_not_set_does_not_go_off_though_an_earlier_deadline_has_passed() {
         let deadline = Instant::now() + Duration::from_millis(10);
         let mut alarm = DeadlineTimer::new(deadline);
-        alarm.set(None);
+        alarm.set(None, Instant::now());
         tokio::time::sleep_until((deadline + Duration::from_millis(10)).into()).await;
         assert!(!goes_off(&mut alarm).await);
     }
@@ -115,10 +125,34 @@ mod tests {
     async fn an_alarm_follows_an_earlier_deadline_and_after_it_went_off_a_later_one() {
         let mut alarm = DeadlineTimer::new(Instant::now() + HOUR);
         assert!(!goes_off(&mut alarm).await);
-        alarm.set(Some(Instant::now()));
+        alarm.set(Some(Instant::now()), Instant::now());
         tokio::time::sleep_until(alarm.timer.deadline().into()).await;
         assert!(goes_off(&mut alarm).await);
-        alarm.set(Some(Instant::now() + HOUR));
+        alarm.set(Some(Instant::now() + HOUR), Instant::now());
         assert!(!goes_off(&mut alarm).await);
+    }
+
+    #[tokio::test]
+    async fn a_poll_that_each_event_sets_anew_is_not_put_off() {
+        let (begun, interval) = (Instant::now(), Duration::from_millis(500));
+        let mut alarm = DeadlineTimer::new(begun + interval);
+        for now in (1..10).map(|event| begun + Duration::from_millis(100 * event)) {
+            alarm.set(Some(now + interval), now);
+        }
+        assert_eq!(alarm.timer.deadline(), begun + interval);
+    }
+
+    #[tokio::test]
+    async fn the_alarm_of_a_device_that_keeps_sending_moves_seldom_and_never_goes_off() {
+        let (begun, keep_alive) = (Instant::now(), Duration::from_secs(90));
+        let mut alarm = DeadlineTimer::new(begun + keep_alive);
+        let mut deadlines = Vec::new();
+        for now in (1..=60).map(|packet| begun + Duration::from_secs(10 * packet)) {
+            assert!(now < alarm.timer.deadline());
+            alarm.set(Some(now + keep_alive), now);
+            deadlines.push(alarm.timer.deadline());
+        }
+        deadlines.dedup();
+        assert_eq!(deadlines.len(), 13);
     }
 }

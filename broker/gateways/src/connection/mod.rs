@@ -91,6 +91,7 @@ pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_r
 use rights::ClientContext;
 pub use stream::ClientStream;
 use submission::submit;
+use tokio::runtime::Handle;
 use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
 pub use trial::{TrialRefusal, try_access};
 
@@ -104,43 +105,54 @@ struct Connection<S> {
     conversation: Conversation,
 }
 
-/// Serves one client from its first byte to its last.
-pub(crate) async fn serve<S: ClientStream>(
-    stream: S,
-    peer: Box<ClientOrigin>,
-    broker: Arc<Broker>,
-) {
-    broker.counters.connected();
-    let mut connection = Connection::new(stream, peer, broker);
-    let reason = connection.run().await;
-    let (conversation, packets) = (&mut connection.conversation, &mut connection.packets);
-    let has_input = !packets.input.is_empty();
-    let tracer = conversation.tracer();
-    tracer.report_end(&conversation.session, reason, has_input);
-    tracing::debug!(peer = %conversation.context.peer.address, reason, "Connection closed");
-    // The client may be back before this connection has lingered out.
-    conversation.context.counted = None;
-    let rates = &mut connection.limits.rates;
-    // Boxed, because it runs only once: the connection's future needs no room for it all the time.
-    Box::pin(closing::finish(conversation, packets, rates)).await;
-    conversation.broker.counters.disconnected();
+/// Why [`Connection::run`] has returned.
+enum RunEnd {
+    /// The connection is over, for this reason.
+    Closed(&'static str),
+    /// It should go on in another runtime.
+    Moves(Handle),
 }
 
-/// Does the same as `serve` for the rarer kinds of streams, which share one compiled copy of it.
+/// Serves one client from its first byte to its last, in a task of its own. Drops `slot` then.
+pub(crate) fn spawn<S: ClientStream + 'static>(
+    (stream, peer): (S, Box<ClientOrigin>),
+    broker: Arc<Broker>,
+    slot: impl Send + 'static,
+) {
+    Connection::new(stream, peer, broker).spawn_in(&Handle::current(), slot);
+}
+
+/// Serves a client in the calling task. The rarer kinds of streams share this compiled copy.
 #[runtime::boxed_future]
 pub async fn serve_boxed(
     stream: Box<dyn ClientStream>,
     peer: Box<ClientOrigin>,
     broker: Arc<Broker>,
 ) {
-    serve(stream, peer, broker).await;
+    let mut connection = Connection::new(stream, peer, broker);
+    while connection.serve().await.is_some() {}
+}
+
+impl<S: ClientStream + 'static> Connection<S> {
+    fn spawn_in(self, threads: &Handle, slot: impl Send + 'static) {
+        threads.spawn(self.task(slot));
+    }
+
+    #[allow(clippy::manual_async_fn, reason = "its future would keep `self` twice")]
+    fn task(mut self, slot: impl Send + 'static) -> impl Future<Output = ()> + Send {
+        async move {
+            match self.serve().await {
+                Some(threads) => self.spawn_in(&threads, slot),
+                None => drop((self, slot)),
+            }
+        }
+    }
 }
 
 impl<S: ClientStream> Connection<S> {
-    /// Not a part of [`serve`], whose future would keep room for a second session: a variable that
-    /// was borrowed stays in a future even after its value has moved.
     #[allow(clippy::boxed_local, reason = "the box is freed here")]
     fn new(stream: S, peer: Box<ClientOrigin>, broker: Arc<Broker>) -> Self {
+        broker.counters.connected();
         let now = runtime::now();
         let session = Session::new(Arc::clone(&broker.session_limits), peer.since);
         let deadline = session
@@ -160,14 +172,41 @@ impl<S: ClientStream> Connection<S> {
         }
     }
 
-    /// Runs until the connection is over. Returns the reason.
-    async fn run(&mut self) -> &'static str {
+    /// Serves the client to its end, or returns the runtime in which to call this again.
+    async fn serve(&mut self) -> Option<Handle> {
+        let reason = match self.run().await {
+            RunEnd::Closed(reason) => reason,
+            RunEnd::Moves(threads) => return Some(threads),
+        };
+        let (conversation, packets) = (&mut self.conversation, &mut self.packets);
+        let has_input = !packets.input.is_empty();
+        let tracer = conversation.tracer();
+        tracer.report_end(&conversation.session, reason, has_input);
+        tracing::debug!(peer = %conversation.context.peer.address, reason, "Connection closed");
+        // The client may be back before this connection has lingered out.
+        conversation.context.counted = None;
+        // Boxed, because it runs only once: the future needs no room for it all the time.
+        Box::pin(closing::finish(
+            conversation,
+            packets,
+            &mut self.limits.rates,
+        ))
+        .await;
+        conversation.broker.counters.disconnected();
+        None
+    }
+
+    async fn run(&mut self) -> RunEnd {
         loop {
+            let device_threads = self.conversation.broker.shards.device_threads.get();
+            if let Some(threads) = self.limits.tick_reads.take_move(device_threads) {
+                return RunEnd::Moves(threads);
+            }
             self.act().await;
             let settled = self.conversation.settle();
             submit(&self.conversation.broker, settled).await;
             if self.conversation.ended.is_some() {
-                return CLOSED_BY_SESSION;
+                return RunEnd::Closed(CLOSED_BY_SESSION);
             }
             self.note_backlog();
             // The rights may have changed at a time when this connection could not be notified.
@@ -196,7 +235,7 @@ impl<S: ClientStream> Connection<S> {
                 ConnectionEvent::Wrote | ConnectionEvent::Idle => {}
                 ConnectionEvent::Eof => {
                     self.conversation.lost();
-                    return CLOSED_BY_CLIENT;
+                    return RunEnd::Closed(CLOSED_BY_CLIENT);
                 }
                 ConnectionEvent::Failed(error) => {
                     let context = &mut self.conversation.context;
@@ -204,7 +243,7 @@ impl<S: ClientStream> Connection<S> {
                     context.fault = Some(format!("the connection failed: {error}").into());
                     Box::pin(self.drain_input()).await;
                     self.conversation.lost();
-                    return "failed";
+                    return RunEnd::Closed("failed");
                 }
                 ConnectionEvent::Mail {
                     queue_grew,
@@ -274,7 +313,7 @@ impl<S: ClientStream> Connection<S> {
             .chain(replay)
             .chain(self.limits.deadline(session))
             .min();
-        self.wakeups.alarm.set(first);
+        self.wakeups.alarm.set(first, now);
     }
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<ConnectionEvent> {
@@ -392,13 +431,11 @@ mod tests {
     /// The future that serves a connection lives as long as the connection does.
     #[test]
     fn an_idle_connection_is_small() {
-        fn size_of_future<F>(
-            _serve: impl Fn(tokio::net::TcpStream, Box<ClientOrigin>, Arc<Broker>) -> F,
-        ) -> usize {
+        fn size_of_future<F>(_task: impl Fn(Connection<tokio::net::TcpStream>, ()) -> F) -> usize {
             size_of::<F>()
         }
         let sizes = [
-            ("future", size_of_future(serve)),
+            ("future", size_of_future(Connection::task)),
             ("session", size_of::<Session>()),
             ("link", size_of::<(AcceptedClient, SessionParts)>()),
             ("handle", size_of::<SessionHandle>()),

@@ -1,4 +1,5 @@
-//! Moves the socket of a device to the [tick poller](meridian_core::tick_poller), and back.
+//! Moves the socket of a device to the [tick poller](meridian_core::tick_poller), and its task
+//! to the threads of the devices, and both back.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -19,6 +20,8 @@ pub(super) struct TickReads {
     /// Counts all reads: a device that acknowledges many messages must not wait either.
     frequency: PublishFrequency,
     pub(super) are_on: bool,
+    /// The runtime that the task has left for the threads of the devices.
+    former_threads: Option<Handle>,
 }
 
 impl TickReads {
@@ -44,8 +47,19 @@ impl TickReads {
         if self.are_on
             && let Some(socket) = stream.tcp_mut()
         {
-            self.are_on = !try_register(socket, &Handle::current());
+            let threads = self.former_threads.clone();
+            self.are_on = !try_register(socket, &threads.unwrap_or_else(Handle::current));
         }
+    }
+
+    /// The runtime in which the connection should go on, if that is another one.
+    pub(super) fn take_move(&mut self, device_threads: Option<&Handle>) -> Option<Handle> {
+        if !self.are_on {
+            return self.former_threads.take();
+        }
+        let threads = device_threads.filter(|_| self.former_threads.is_none())?;
+        self.former_threads = Some(Handle::current());
+        Some(threads.clone())
     }
 }
 
@@ -101,6 +115,29 @@ mod tests {
         let mut rest = Vec::new();
         socket.read_to_end(&mut rest).await.unwrap();
         assert_eq!(rest, [3]);
+    }
+
+    #[tokio::test]
+    async fn the_task_moves_once_in_each_direction_and_its_socket_returns_with_it() {
+        let (mut device, mut socket) = sockets().await;
+        let (poller, mut reads) = (TickPoller::default(), TickReads::default());
+        // This runtime could not take a socket.
+        let devices = tokio::runtime::Builder::new_current_thread().build();
+        let devices = devices.unwrap();
+        let next = |reads: &mut TickReads| Some(reads.take_move(Some(devices.handle()))?.id());
+        assert_eq!(next(&mut reads), None);
+        reads.read(&mut socket, (&poller, &busy_ticks()), Instant::now());
+        assert!(reads.take_move(None).is_none());
+        assert_eq!(next(&mut reads), Some(devices.handle().id()));
+        let moved = devices.enter();
+        assert_eq!(next(&mut reads), None);
+        reads.end(&mut socket);
+        drop(moved);
+        assert_eq!(next(&mut reads), Some(Handle::current().id()));
+        assert_eq!(next(&mut reads), None);
+        devices.shutdown_background();
+        device.write_u8(1).await.unwrap();
+        assert_eq!(socket.read_u8().await.unwrap(), 1);
     }
 
     #[tokio::test]

@@ -335,7 +335,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
     });
     trace(&acceptor, accepted.address, "accepted");
     if matches!(acceptor.transport, ListenerTransport::Tcp) {
-        spawn_connection(accepted.stream, peer, acceptor.broker, accepted.slot);
+        connection::spawn((accepted.stream, peer), acceptor.broker, accepted.slot);
     } else {
         let handshake = Box::pin(take_turn(
             accepted.stream,
@@ -358,7 +358,8 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
                     Box::pin(ingest::serve(handshaken.stream, *peer, ingest, stop)).await;
                     drop(accepted.slot);
                 } else {
-                    spawn_connection(handshaken.stream, peer, acceptor.broker, accepted.slot);
+                    // A new task, so that an idle connection holds no room for its handshake.
+                    connection::spawn((handshaken.stream, peer), acceptor.broker, accepted.slot);
                 }
             }
             Err(error) => {
@@ -367,19 +368,6 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
             }
         }
     }
-}
-
-/// Serves MQTT in a task of its own, so that an idle connection holds no room for its handshake.
-fn spawn_connection<S: connection::ClientStream + 'static>(
-    stream: S,
-    peer: Box<ClientOrigin>,
-    broker: Arc<Broker>,
-    slot: ConnectionSlot,
-) {
-    tokio::spawn(async move {
-        connection::serve(stream, peer, broker).await;
-        drop(slot);
-    });
 }
 
 /// When the handshake of a socket is given up that was accepted at `since`. The time limit for the

@@ -21,7 +21,8 @@ use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{CommandResult, core_dumps};
 use crate::server::{
-    STOP_TIMEOUT, ServeError, Server, kept_passwords, serve_as_witness, start_shard_threads,
+    STOP_TIMEOUT, ServeError, Server, kept_passwords, serve_as_witness, start_device_threads,
+    start_shard_threads,
 };
 
 /// How long the store may take to close, beyond the time that the server has to stop.
@@ -73,8 +74,7 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
     }
     move_data_aside(&config.node.data_dir).map_err(|error| error.to_string())?;
     finish_promotion(&config)?;
-    let shard_threads = start_shard_threads(runtime.handle())
-        .map_err(|error| format!("could not start the threads of the shards: {error}"))?;
+    let (shard_threads, device_threads) = start_threads(&runtime)?;
     let (mut restarts, mut passwords) = (false, None);
     // Returns the deadline until which the node may take to end.
     let outcome: Result<Instant, String> = runtime.block_on(async {
@@ -89,11 +89,10 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
             },
             () = &mut ended => return Ok(Instant::now() + STOP_TIMEOUT),
         };
+        server.serve_devices_in(device_threads.as_ref().map(Runtime::handle));
         log_start(&server, &config);
         if args.undrain {
-            let cluster = Arc::clone(&server.node.cluster);
-            let undrain = async move { meridian_cluster::end_drain(&cluster.readiness).await };
-            server.node.spawn(undrain);
+            undrain(&server);
         }
         tokio::select! {
             () = &mut ended => {}
@@ -111,7 +110,10 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         Ok(deadline) => *deadline + CLOSE_TIMEOUT,
         Err(_) => Instant::now() + STOP_TIMEOUT,
     };
-    let is_closed = close([runtime, shard_threads], deadline);
+    let is_closed = close(
+        [device_threads, Some(runtime), Some(shard_threads)],
+        deadline,
+    );
     match outcome {
         Ok(_) if restarts => Err(start_again(umask, passwords)),
         outcome if !is_closed => exit_with_open_store(outcome.err()),
@@ -119,11 +121,26 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
     }
 }
 
-/// Ends the tasks of `runtimes` in order, and waits until `deadline` for the store to close.
-/// Returns whether it has closed.
-fn close(runtimes: [Runtime; 2], deadline: Instant) -> bool {
+fn undrain(server: &Server) {
+    let cluster = Arc::clone(&server.node.cluster);
+    let undrain = async move { meridian_cluster::end_drain(&cluster.readiness).await };
+    server.node.spawn(undrain);
+}
+
+/// Starts the runtimes of the shards and of the devices.
+fn start_threads(clients: &Runtime) -> Result<(Runtime, Option<Runtime>), String> {
+    let shards = start_shard_threads(clients.handle())
+        .map_err(|error| format!("could not start the threads of the shards: {error}"))?;
+    let devices = start_device_threads(clients.handle())
+        .map_err(|error| format!("could not start the threads of the devices: {error}"))?;
+    Ok((shards, devices))
+}
+
+/// Ends the tasks of `runtimes` in order, because they use timers of the later ones. Waits until
+/// `deadline` for the store to close, and returns whether it has closed.
+fn close(runtimes: [Option<Runtime>; 3], deadline: Instant) -> bool {
     // Threads that wait for a remote server get no more time than the store.
-    for runtime in runtimes {
+    for runtime in runtimes.into_iter().flatten() {
         runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
     }
     let is_closed = meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now()));
