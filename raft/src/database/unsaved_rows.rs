@@ -41,7 +41,7 @@ pub(crate) trait RowSource: Send + Sync {
 /// Whether the collected changes of a group are whole, and whether the next ones must be.
 #[derive(Default)]
 pub(super) struct Wholeness {
-    /// What the collected changes lack.
+    /// The rows that the collected changes lack.
     pub(super) unsaved: UnsavedRows,
     /// The callers that are about to write the state.
     pub(super) writers: usize,
