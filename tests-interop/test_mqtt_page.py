@@ -254,7 +254,7 @@ def test_an_admin_finds_out_why_a_client_is_refused(cluster: Cluster, page: Page
     inspect(page, "check", "phone")
 
     page.get_by_role("link", name="Audit log").click()
-    page.get_by_role("searchbox").fill("kick")
+    page.get_by_role("searchbox", name="User, action or object").fill("kick")
     expect(page.locator("tbody tr")).to_have_text([re.compile("adminclient.kickvan-7Done")])
     inspect(page, "audit")
 
@@ -286,7 +286,7 @@ def test_the_test_client_is_a_real_client(page: Page) -> None:
     inspect(page, "test", "phone")
 
     page.get_by_role("link", name="Subscriptions").click()
-    page.get_by_role("searchbox").fill("doors/3")
+    page.get_by_role("searchbox", name="Topic, or filter").fill("doors/3")
     expect(page.get_by_role("rowheader")).to_have_text(["doors/#"])
     inspect(page, "subscriptions")
 
@@ -308,7 +308,7 @@ def test_an_operator_turns_pages_and_reads_no_payload(cluster: Cluster,
         for number in range(52):
             many.subscribe(f"many/{number:02}")
         page.get_by_role("link", name="Subscriptions").click()
-        page.get_by_role("searchbox").fill("many/#")
+        page.get_by_role("searchbox", name="Topic, or filter").fill("many/#")
         expect(page.get_by_role("rowheader").first).to_have_text("many/00")
         page.get_by_role("button", name="Next").click()
         expect(page.get_by_role("rowheader")).to_have_text(["many/50", "many/51"])
