@@ -2,6 +2,7 @@
 
 mod deletion;
 mod generation;
+mod heartbeats;
 mod options;
 mod recovery;
 mod scrub;

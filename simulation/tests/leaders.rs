@@ -1,4 +1,4 @@
-//! Transfers of the leadership, in simulated time.
+//! Leaders and transfers of the leadership, in simulated time.
 
 use futures::FutureExt as _;
 use meridian_base::clock::wall_ms;
@@ -32,6 +32,20 @@ fn a_restarted_node_takes_over_an_idle_group_without_an_election_timeout() {
     assert_eq!(leader(&cluster, META_GROUP).id.0, successor);
     let took = sim.now() - begun;
     assert!(took < 200 * MS, "{took} ns");
+    cluster.end();
+}
+
+#[test]
+fn the_election_timers_rest_while_the_leaders_are_heard() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = environment(&sim).cluster;
+    sim.run_until(sim.now() + 5 * SECOND, || false);
+    let before = sim.steps();
+    sim.run_until(sim.now() + 10 * SECOND, || false);
+    let steps = (sim.steps() - before) / 10;
+    // The timer of each follower would add two steps, eleven times a second.
+    assert!(steps <= 520, "{steps} steps in an idle second");
     cluster.end();
 }
 

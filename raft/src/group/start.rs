@@ -13,6 +13,7 @@ use openraft::{Config, Raft, SnapshotPolicy, Vote};
 use tokio::task::spawn_blocking;
 
 use super::generation::GenerationFilter;
+use super::heartbeats::{ELECTION_MAX_MS, ELECTION_MIN_MS};
 use super::slot::{LeaderSender, RaftGroup};
 use super::tasks::GroupTasks;
 use super::{AnyGroup, GroupImplementation, GroupOptions};
@@ -37,12 +38,6 @@ use crate::transport::Transport;
 
 /// Timeout of a heartbeat. openraft checks its clocks five times as often.
 const HEARTBEAT_MAX_MS: u64 = 450;
-/// A follower campaigns after the leader's lease, which is the longest of these times, plus a
-/// random time between the two: 1.4 s to 1.9 s after the last message from its leader. That is at
-/// least ten times a flush on a slow disk.
-const ELECTION_MIN_MS: u64 = 500;
-/// The upper end of the range of [`ELECTION_MIN_MS`].
-const ELECTION_MAX_MS: u64 = 900;
 
 /// Why a group could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -189,7 +184,13 @@ async fn start(
         tasks.spawn(waiting);
     }
     let log_copy = tasks.start_purge((&raft, &log), &space, targets, options);
-    tasks.start(&raft, log, &space, options.flush_after_bytes, leader);
+    tasks.start(
+        (&raft, &forks),
+        log,
+        &space,
+        options.flush_after_bytes,
+        leader,
+    );
     Ok(RaftGroup {
         raft,
         transport: transport.clone(),

@@ -9,14 +9,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::GroupOptions;
+use super::{GroupOptions, heartbeats};
 use crate::codec::Types;
 use crate::database::space::SpaceLevel;
 use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaSpace};
+use crate::replica::forks::Forks;
 use crate::replica::log_copy::LogCopy;
 use crate::replica::purge::LogPurge;
 use crate::replica::snapshot::SnapshotTargets;
-use crate::runtime::{self, Instant};
+use crate::runtime;
 
 /// Interval at which a group checks whether its log has grown enough to be purged.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,10 +26,6 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 const LOW_FLUSH_BYTES: u64 = 1 << 20;
 /// Log bytes that trigger a flush while the disk is close to low.
 const TIGHT_FLUSH_BYTES: u64 = 32 << 20;
-
-/// Heartbeat interval of a leader. All groups of this process send in the same moment, so that all
-/// messages to one node go out in one write.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The tasks of a group, which end when the group stops.
 #[derive(Default)]
@@ -74,13 +71,17 @@ impl GroupTasks {
     /// change.
     pub(super) fn start(
         &self,
-        raft: &Raft<Types, ReplicaMachine>,
+        (raft, forks): (&Raft<Types, ReplicaMachine>, &Forks),
         log: ReplicaLog,
         space: &ReplicaSpace,
         flush_after_bytes: u64,
         leader: watch::Sender<Option<NodeId>>,
     ) {
-        self.spawn(send_heartbeats(raft.clone(), leader.subscribe()));
+        self.spawn(heartbeats::run(
+            raft.clone(),
+            forks.clone(),
+            leader.subscribe(),
+        ));
         self.spawn(upkeep(raft.clone(), log, space.clone(), flush_after_bytes));
         self.spawn(watch_leader(raft.clone(), leader));
         self.tracker.close();
@@ -111,33 +112,6 @@ async fn upkeep(
             return;
         }
     }
-}
-
-/// Sends the heartbeats while this node leads. openraft's own clock serves elections, which a
-/// leader does not start, so it stops meanwhile: with hundreds of idle groups its ticks are a large
-/// part of their cost.
-async fn send_heartbeats(
-    raft: Raft<Types, ReplicaMachine>,
-    mut leader: watch::Receiver<Option<NodeId>>,
-) {
-    let own = Some(NodeId(*raft.node_id()));
-    while leader.wait_for(|leader| *leader == own).await.is_ok() {
-        raft.runtime_config().tick(false);
-        while *leader.borrow() == own {
-            runtime::sleep_until(next_heartbeat()).await;
-            if raft.trigger().heartbeat().await.is_err() {
-                return;
-            }
-        }
-        raft.runtime_config().tick(true);
-    }
-}
-
-/// The time of the next heartbeat, which is the same for all groups of the process.
-fn next_heartbeat() -> Instant {
-    let first = runtime::origin();
-    let passed = first.elapsed().as_nanos() / HEARTBEAT_INTERVAL.as_nanos();
-    first + HEARTBEAT_INTERVAL * u32::try_from(passed + 1).unwrap_or(u32::MAX)
 }
 
 async fn watch_leader(
