@@ -133,17 +133,23 @@ impl RefBlock {
     /// The place of `kind`, which is added if it is new.
     fn place_of(&mut self, kind: &Arc<log::RefKind>) -> usize {
         let is_same = |known: &BlockKind| Arc::ptr_eq(&known.kind, kind) || known.kind == *kind;
-        if self.kinds.get(self.last.kind).is_some_and(is_same) {
-            return self.last.kind;
-        }
-        self.kinds.iter().position(is_same).unwrap_or_else(|| {
+        let place = match self.kinds.get(self.last.kind).is_some_and(is_same) {
+            true => Some(self.last.kind),
+            false => self.kinds.iter().position(is_same),
+        };
+        let Some(place) = place else {
             self.kinds.push(BlockKind {
                 kind: Arc::clone(kind),
                 lowest_offset: u64::MAX,
                 last_offset: 0,
             });
-            self.kinds.len() - 1
-        })
+            return self.kinds.len() - 1;
+        };
+        // The further references of a command have this pointer, and need no comparison of texts.
+        if !Arc::ptr_eq(&self.kinds[place].kind, kind) {
+            self.kinds[place].kind = Arc::clone(kind);
+        }
+        place
     }
 
     pub(super) fn count(&self) -> u64 {
