@@ -48,7 +48,7 @@ use super::moving_groups::MovingGroups;
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Audience, MessageSource};
-use crate::shards::{Shard, Shards};
+use crate::shards::{SILENT_MAX, Shard, Shards};
 
 /// Number of events that are read at a time: those of a full entry.
 const READ_MAX: usize = 2048;
@@ -59,9 +59,6 @@ const EVENTS_MAX: usize = 4 * READ_MAX;
 const EVENT_BYTES_MAX: usize = 4 << 20;
 /// A round takes no more events once their messages for sessions have this many bytes.
 const ROUND_BYTES_MAX: usize = 16 << 20;
-/// A home without new messages has its cursor advanced after this many events, so that a restart
-/// need not read them again.
-const SILENT_MAX: u64 = 4096;
 /// Interval at which an idle handover looks whether this node knows all subscribers again.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time for which the next round waits for a home.
