@@ -216,10 +216,8 @@ impl Server {
     }
 
     /// Lets the connections that wait for batch ticks move to these threads from now on.
-    pub fn serve_devices_in(&self, threads: Option<&Handle>) {
-        if let Some(threads) = threads {
-            (self.node.shards.device_threads).get_or_init(|| threads.clone());
-        }
+    pub fn serve_devices_in(&self, threads: &Handle) {
+        (self.node.shards.device_threads).get_or_init(|| threads.clone());
     }
 
     /// Stops in the reverse order: new clients and requests, sinks, connected clients, the store.

@@ -65,7 +65,7 @@ fn a_node_is_overloaded_while_many_devices_wait_for_their_threads() {
     let node = BusyNode::start(&folder);
     // No thread runs the tasks of this runtime.
     let devices = Builder::new_current_thread().build().unwrap();
-    node.server.serve_devices_in(Some(devices.handle()));
+    node.server.serve_devices_in(devices.handle());
     for _ in 0..1000 {
         devices.spawn(async {});
     }

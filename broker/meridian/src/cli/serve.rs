@@ -89,7 +89,7 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
             },
             () = &mut ended => return Ok(Instant::now() + STOP_TIMEOUT),
         };
-        server.serve_devices_in(device_threads.as_ref().map(Runtime::handle));
+        server.serve_devices_in(device_threads.handle());
         log_start(&server, &config);
         if args.undrain {
             undrain(&server);
@@ -110,10 +110,7 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         Ok(deadline) => *deadline + CLOSE_TIMEOUT,
         Err(_) => Instant::now() + STOP_TIMEOUT,
     };
-    let is_closed = close(
-        [device_threads, Some(runtime), Some(shard_threads)],
-        deadline,
-    );
+    let is_closed = close([device_threads, runtime, shard_threads], deadline);
     match outcome {
         Ok(_) if restarts => Err(start_again(umask, passwords)),
         outcome if !is_closed => exit_with_open_store(outcome.err()),
@@ -128,7 +125,7 @@ fn undrain(server: &Server) {
 }
 
 /// Starts the runtimes of the shards and of the devices.
-fn start_threads(clients: &Runtime) -> Result<(Runtime, Option<Runtime>), String> {
+fn start_threads(clients: &Runtime) -> Result<(Runtime, Runtime), String> {
     let shards = start_shard_threads(clients.handle())
         .map_err(|error| format!("could not start the threads of the shards: {error}"))?;
     let devices = start_device_threads(clients.handle())
@@ -138,9 +135,9 @@ fn start_threads(clients: &Runtime) -> Result<(Runtime, Option<Runtime>), String
 
 /// Ends the tasks of `runtimes` in order, because they use timers of the later ones. Waits until
 /// `deadline` for the store to close, and returns whether it has closed.
-fn close(runtimes: [Option<Runtime>; 3], deadline: Instant) -> bool {
+fn close(runtimes: [Runtime; 3], deadline: Instant) -> bool {
     // Threads that wait for a remote server get no more time than the store.
-    for runtime in runtimes.into_iter().flatten() {
+    for runtime in runtimes {
         runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
     }
     let is_closed = meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now()));
