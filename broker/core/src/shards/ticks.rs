@@ -15,14 +15,23 @@ use std::time::{Duration, Instant};
 use meridian_base::runtime;
 use parking_lot::Mutex;
 
-/// Time between two ticks. A PUBACK waits for one tick and one commit, and should take below 50 ms.
-const TICK_INTERVAL: Duration = Duration::from_millis(27);
-/// The same on a lone node, whose commit waits for no network, no late batch and no other clock.
-const LONE_TICK_INTERVAL: Duration = Duration::from_millis(36);
+/// The ticks in a cluster. A PUBACK waits for one tick and one commit, and should take below 50 ms.
+const CLUSTER_PERIOD: TickPeriod = TickPeriod {
+    interval: Duration::from_millis(27),
+    // One late wake-up of the poller would make all positions of a period miss their tick.
+    single_read_max: 0,
+};
+/// The commit of a lone node waits for no network, no late batch and no other clock. Its last read
+/// has time until the proposals.
+const LONE_PERIOD: TickPeriod = TickPeriod {
+    interval: Duration::from_millis(36),
+    single_read_max: 128,
+};
 /// Time from a tick to the leaders' entries, in which the commands of other nodes arrive.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
-/// Longest time after the proposals for which a flush waits for the entries of other leaders.
-const FLUSH_DELAY_MAX: Duration = Duration::from_millis(3);
+/// Longest time after the proposals for which a flush waits for the entries of other leaders. On
+/// full processors, one of them is often several milliseconds late.
+const FLUSH_DELAY_MAX: Duration = Duration::from_millis(8);
 /// Times before a tick at which the sockets of the devices are read. The first read has most of the
 /// work, so that the second one ends before the tick.
 const READ_MARGINS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
@@ -38,17 +47,29 @@ const SCORE_MAX: u32 = 2 * SCORE_MIN;
 /// Most sparse periods that the publishes before them make up for: at least two seconds.
 const RESERVE_MAX: u32 = 75;
 
+/// The values in which a lone node differs from one in a cluster.
+#[derive(Debug, Clone, Copy)]
+struct TickPeriod {
+    /// Time between two ticks.
+    interval: Duration,
+    /// After a period with at most so many publishes, the last of the [`READ_MARGINS`] is enough.
+    /// Each read costs a wake-up of several threads.
+    single_read_max: u32,
+}
+
 /// The ticks of all shards of this node.
 #[derive(Debug)]
 pub struct Ticks(Mutex<TickState>);
 
 #[derive(Debug)]
 struct TickState {
-    interval: Duration,
+    period: TickPeriod,
     /// The beginning of the present period.
     last: Instant,
     /// Publishes of clients that send seldom, since `last`.
     publishes: u32,
+    /// Their number in the last period that had any.
+    publishes_before: u32,
     score: u32,
     /// Periods in a row without [`PUBLISHES_MIN`]. Each lowers the score by their number. A small
     /// fleet has single ones by chance. A program that uses many connections one after the other
@@ -73,20 +94,21 @@ impl Ticks {
     /// The ticks of a node in a cluster.
     #[must_use]
     pub fn of_cluster() -> Self {
-        Ticks::new(TICK_INTERVAL)
+        Ticks::new(CLUSTER_PERIOD)
     }
 
     /// The ticks of a node without a cluster.
     #[must_use]
     pub fn of_lone_node() -> Self {
-        Ticks::new(LONE_TICK_INTERVAL)
+        Ticks::new(LONE_PERIOD)
     }
 
-    fn new(interval: Duration) -> Self {
+    fn new(period: TickPeriod) -> Self {
         Ticks(Mutex::new(TickState {
-            interval,
+            period,
             last: runtime::now(),
             publishes: 0,
+            publishes_before: 0,
             score: 0,
             sparse: 0,
             reserve: 0,
@@ -114,10 +136,9 @@ impl Ticks {
 
     /// The next moment at which the sockets of the devices are read, if this node ticks.
     pub(crate) fn next_read(&self) -> Option<Instant> {
-        READ_MARGINS
-            .into_iter()
-            .filter_map(|margin| self.next_before_tick(margin))
-            .min()
+        let margins = self.0.lock().read_margins();
+        let reads = margins.iter().map(|margin| self.next_before_tick(*margin));
+        reads.flatten().min()
     }
 
     /// The next moment at which new devices are searched for, if this node ticks.
@@ -131,7 +152,7 @@ impl Ticks {
         Some(if moment > now {
             moment
         } else {
-            moment + self.0.lock().interval
+            moment + self.0.lock().period.interval
         })
     }
 
@@ -154,25 +175,29 @@ impl TickState {
     /// Ends the periods before `now`.
     fn advance(&mut self, now: Instant, wall_ms: impl FnOnce() -> i64) {
         let periods =
-            now.saturating_duration_since(self.last).as_nanos() / self.interval.as_nanos();
+            now.saturating_duration_since(self.last).as_nanos() / self.period.interval.as_nanos();
         if periods == 0 {
             return;
         }
         let periods = u32::try_from(periods).unwrap_or(u32::MAX);
         self.score_periods(periods);
-        let period_ms = i64::try_from(self.interval.as_millis()).unwrap_or(i64::MAX);
+        let period_ms = i64::try_from(self.period.interval.as_millis()).unwrap_or(i64::MAX);
         let passed = Duration::from_millis(wall_ms().rem_euclid(period_ms).unsigned_abs());
         let by_clock = now.checked_sub(passed).unwrap_or(now);
         // The wall clock is read in whole milliseconds. The ticks must not jump with each reading.
-        let steady = self.last + self.interval * periods;
+        let steady = self.last + self.period.interval * periods;
         let error = steady.max(by_clock) - steady.min(by_clock);
-        let is_right = error.min(self.interval.abs_diff(error)) <= Duration::from_millis(1);
+        let is_right = error.min(self.period.interval.abs_diff(error)) <= Duration::from_millis(1);
         self.last = if is_right { steady } else { by_clock };
     }
 
     /// Scores the present period, and the empty ones after it: `periods` in all.
     fn score_periods(&mut self, periods: u32) {
-        let surplus = (std::mem::take(&mut self.publishes) / PUBLISHES_MIN).checked_sub(1);
+        let publishes = std::mem::take(&mut self.publishes);
+        if publishes > 0 {
+            self.publishes_before = publishes;
+        }
+        let surplus = (publishes / PUBLISHES_MIN).checked_sub(1);
         if let Some(surplus) = surplus {
             if self.score >= SCORE_MIN {
                 self.reserve = RESERVE_MAX.min(self.reserve + surplus);
@@ -186,6 +211,11 @@ impl TickState {
             self.sparse = self.sparse.saturating_add(1);
             self.score = self.score.saturating_sub(self.sparse);
         }
+    }
+
+    fn read_margins(&self) -> &'static [Duration] {
+        let is_one_enough = self.publishes_before <= self.period.single_read_max;
+        &READ_MARGINS[usize::from(is_one_enough)..]
     }
 
     fn flush_window_end(&self, now: Instant) -> Option<Instant> {
@@ -204,7 +234,7 @@ impl TickState {
         Some(if since < present {
             present
         } else {
-            present + self.interval
+            present + self.period.interval
         })
     }
 }
@@ -214,6 +244,7 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+    const TICK_INTERVAL: Duration = CLUSTER_PERIOD.interval;
 
     /// The state, and the moment at which the wall clock showed 0.
     fn idle() -> (TickState, Instant) {
@@ -226,7 +257,7 @@ mod tests {
     fn publish((state, epoch): &mut (TickState, Instant), periods: u32, publishes: u32) {
         for _ in 0..periods {
             state.publishes += publishes;
-            let now = state.last + state.interval + MS;
+            let now = state.last + state.period.interval + MS;
             state.advance(now, || (now - *epoch).as_millis() as i64);
         }
     }
@@ -319,7 +350,26 @@ mod tests {
         let mut node = idle();
         assert_eq!(windows(&node.0), []);
         publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
-        assert_eq!(windows(&node.0), [2, 3, 4, 5, 6].map(|ms| (ms, 7 * MS)));
+        assert_eq!(
+            windows(&node.0),
+            Vec::from_iter((2..12).map(|ms| (ms, 12 * MS)))
+        );
+    }
+
+    #[test]
+    fn only_a_lone_node_with_few_publishes_reads_its_sockets_once() {
+        let margins = |ticks: Ticks, counts: &[u32]| {
+            let state = ticks.0.into_inner();
+            let epoch = state.last;
+            let mut node = (state, epoch);
+            counts
+                .iter()
+                .for_each(|count| publish(&mut node, 1, *count));
+            node.0.read_margins()
+        };
+        assert_eq!(margins(Ticks::of_cluster(), &[2]), [7 * MS, MS]);
+        assert_eq!(margins(Ticks::of_lone_node(), &[129, 128]), [MS]);
+        assert_eq!(margins(Ticks::of_lone_node(), &[129, 0]), [7 * MS, MS]);
     }
 
     #[test]
