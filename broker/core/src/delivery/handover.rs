@@ -48,7 +48,7 @@ use super::moving_groups::MovingGroups;
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Audience, MessageSource};
-use crate::shards::{SILENT_MAX, Shard, Shards};
+use crate::shards::{Shard, Shards, TICK_EVENTS_MAX};
 
 /// Number of events that are read at a time: those of a full entry.
 const READ_MAX: usize = 2048;
@@ -59,6 +59,9 @@ const EVENTS_MAX: usize = 4 * READ_MAX;
 const EVENT_BYTES_MAX: usize = 4 << 20;
 /// A round takes no more events once their messages for sessions have this many bytes.
 const ROUND_BYTES_MAX: usize = 16 << 20;
+/// A home without new messages has its cursor advanced after this many events, so that a restart
+/// need not read them again.
+const SILENT_MAX: u64 = 4096;
 /// Interval at which an idle handover looks whether this node knows all subscribers again.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time for which the next round waits for a home.
@@ -415,9 +418,17 @@ impl<'a> Handover<'a> {
         };
         (self.next, self.reached) = (upto, self.reached.max(upto));
         let (bytes, topics) = (items.bytes, self.topics_of(&events));
+        let keeps_up = (events.len() as u64) < TICK_EVENTS_MAX;
         // After the wait for the homes, their memory would have left the processor's cache.
         drop(events);
-        let mut round = long_work(bytes, || self.transfer_to_idle((items, topics), upto, stop));
+        let round = long_work(bytes, || {
+            self.transfer_to_idle((items, topics, keeps_up), upto, stop)
+        });
+        self.wait_for_homes(round).await
+    }
+
+    /// Waits a moment for the transfers of a `round`. Returns false if this node stops.
+    async fn wait_for_homes(&mut self, mut round: BTreeSet<ShardIndex>) -> bool {
         let mut timeout = std::pin::pin!(runtime::sleep(ROUND_TIMEOUT));
         while !round.is_empty() {
             tokio::select! {
@@ -535,7 +546,7 @@ impl<'a> Handover<'a> {
     /// homes that are busy with it.
     fn transfer_to_idle(
         &mut self,
-        (mut items, topics): (Items, Option<log::EventTopics>),
+        (mut items, topics, keeps_up): (Items, Option<log::EventTopics>, bool),
         upto: Offset,
         stop: &watch::Receiver<bool>,
     ) -> BTreeSet<ShardIndex> {
@@ -570,7 +581,7 @@ impl<'a> Handover<'a> {
                 continue;
             }
             let (at, stop) = (at.clone(), stop.clone());
-            let parts = (parts(items, upto), topics.clone());
+            let parts = (parts(items, upto), topics.clone(), keeps_up);
             let transfer = transfer(shard, to, at, parts, admitted, stop);
             self.transfers
                 .push(transfer.map(move |at| (home, at)).boxed());

@@ -136,12 +136,13 @@ pub(super) async fn wait_for_excerpt(
 }
 
 /// Sends a home its parts in order, and retries for as long as the home takes none. Returns the
-/// home's new position, or `None` if this node stops or the home was removed.
+/// home's new position, or `None` if this node stops or the home was removed. If the handover
+/// `keeps_up`, a part that only moves the cursor waits for the batch tick, however far it moves it.
 pub(super) async fn transfer(
     source: &Shard,
     home: &Shard,
     mut at: Home,
-    (parts, topics): (Vec<EnqueuePart>, Option<log::EventTopics>),
+    (parts, topics, keeps_up): (Vec<EnqueuePart>, Option<log::EventTopics>, bool),
     admitted: QueueAdmission<'_>,
     mut stop: watch::Receiver<bool>,
 ) -> Option<Home> {
@@ -159,6 +160,7 @@ pub(super) async fn transfer(
     }
     let taken_back = source.state.lock().taken_back().to_vec();
     for part in parts {
+        let at_tick = keeps_up && part.items.is_empty();
         let enqueue = log::Enqueue {
             source: source.name.clone(),
             upto: part.upto.0,
@@ -174,7 +176,7 @@ pub(super) async fn transfer(
             topics: topics.clone(),
         };
         let enqueue = log::command::Body::Enqueue(enqueue);
-        if let Reply::Stale = propose(home, enqueue, &mut stop).await? {
+        if let Reply::Stale = propose_when(home, (enqueue, at_tick), &mut stop).await? {
             return Some(catch_up(source, home, &at, &mut stop).await);
         }
         at.handed = part.upto;
@@ -220,14 +222,27 @@ async fn catch_up(
 
 /// Proposes a command that may safely be in the log twice, until the shard answers. Returns `None`
 /// if this node stops or the shard was removed.
-#[runtime::boxed_future]
 pub(super) async fn propose(
     shard: &Shard,
     command: log::command::Body,
     stop: &mut watch::Receiver<bool>,
 ) -> Option<Reply> {
+    propose_when(shard, (command, false), stop).await
+}
+
+/// The same. With `at_tick`, a command of any kind waits for the batch tick.
+#[runtime::boxed_future]
+async fn propose_when(
+    shard: &Shard,
+    (command, at_tick): (log::command::Body, bool),
+    stop: &mut watch::Receiver<bool>,
+) -> Option<Reply> {
     loop {
-        match shard.propose(command.clone()).await {
+        let answer = match at_tick {
+            true => shard.propose_at_tick(command.clone()).await,
+            false => shard.propose(command.clone()).await,
+        };
+        match answer {
             Ok(reply) => return Some(reply),
             // An unknown outcome is retried like a refusal: if the entry was committed, the
             // repetition changes nothing.

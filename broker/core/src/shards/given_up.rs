@@ -6,12 +6,9 @@
 use meridian_shard::Offset;
 use parking_lot::Mutex;
 
-/// The handover advances the cursor of a home without new messages after this many events, so that
-/// a restart need not read them again.
-pub(crate) const SILENT_MAX: u64 = 4096;
 /// A shorter gap is no loss: the handover passes up to so many events without telling a home that
 /// has no message among them.
-pub(crate) const GAP_MIN: u64 = 2 * SILENT_MAX;
+pub(crate) const GAP_MIN: u64 = 8192;
 
 /// See the module. Only the leader of the shard uses it.
 #[derive(Debug, Default)]

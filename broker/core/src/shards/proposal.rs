@@ -10,7 +10,6 @@ use meridian_shard::{Admission, Reply, log};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::SILENT_MAX;
 use super::peer_batches::PeerBatch;
 use super::retained_quota::Reserved;
 use crate::call::CallError;
@@ -22,7 +21,7 @@ pub(crate) const ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// yet, or that the outcome is unknown. They then reconnect and send the messages again.
 pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(4);
 /// A handover of so many events does not wait for a tick.
-const TICK_EVENTS_MAX: u64 = 512;
+pub(crate) const TICK_EVENTS_MAX: u64 = 512;
 
 /// A connection of this node, with its session's mailbox.
 pub type Publisher = (Arc<SessionHandle>, ConnectionId);
@@ -64,9 +63,7 @@ impl Proposal {
             // A handover that is behind, or sends one event in parts, has its next command ready.
             (Body::Enqueue(enqueue), _) => {
                 let events = enqueue.upto.saturating_sub(enqueue.from);
-                // A command that only moves the cursor is due after so many events.
-                let silent = SILENT_MAX * u64::from(enqueue.items.is_empty());
-                events < silent + TICK_EVENTS_MAX && enqueue.upto_client.is_empty()
+                events < TICK_EVENTS_MAX && enqueue.upto_client.is_empty()
             }
             _ => false,
         }
@@ -318,26 +315,6 @@ mod tests {
             proposal.waits_for_tick()
         };
         assert!(waits(1, 0) && waits(1, 1) && !waits(0, 1));
-    }
-
-    #[test]
-    fn a_handover_waits_for_the_tick_unless_it_is_behind() {
-        let waits = |items: usize, events: u64| {
-            let command = log::command::Body::Enqueue(log::Enqueue {
-                items: vec![Default::default(); items],
-                from: 7,
-                upto: 7 + events,
-                ..Default::default()
-            });
-            let proposal = Proposal {
-                command,
-                connection: None,
-                waiter: Waiter::None,
-            };
-            proposal.waits_for_tick()
-        };
-        assert!(waits(1, 90) && !waits(1, TICK_EVENTS_MAX));
-        assert!(waits(0, SILENT_MAX + 90) && !waits(0, 2 * SILENT_MAX));
     }
 
     /// The answer to the repetition of a position, whose first publish and 39 later ones were still

@@ -32,6 +32,14 @@ impl Shard {
         self.propose_from(None, command).await
     }
 
+    /// Does the same as [`Shard::propose`], but lets any command wait for the batch tick.
+    pub(crate) async fn propose_at_tick(
+        &self,
+        command: log::command::Body,
+    ) -> Result<Reply, CommandRefusal> {
+        self.propose_with(None, command, Waiter::ReplyAtTick).await
+    }
+
     /// Proposes a command that must not be applied after commands of a newer connection than
     /// `connection`.
     pub async fn propose_from(
