@@ -23,9 +23,10 @@ pub(super) const ELECTION_MIN_MS: u64 = 500;
 /// The upper end of the range of [`ELECTION_MIN_MS`].
 pub(super) const ELECTION_MAX_MS: u64 = 900;
 /// Heartbeat interval of a leader. All groups of this process send in the same moment, so that all
-/// messages to one node go out in one write. Its followers look for silence in that moment, too.
+/// messages to one node go out in one write. The groups that follow check their leaders then.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
-/// A follower starts the timer if it finds such a silence, so before any election can be due.
+/// A follower starts its election timer after so long without a message from its leader. It notices
+/// that up to one interval later, which is still before any election can be due.
 const SILENCE_TIMEOUT: Duration =
     Duration::from_millis(ELECTION_MIN_MS).saturating_sub(HEARTBEAT_INTERVAL);
 
