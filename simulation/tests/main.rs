@@ -4,6 +4,7 @@ mod conditions;
 mod consumers;
 mod defects;
 mod devices;
+mod earlier_runs;
 mod erasures;
 mod fleet;
 mod isolation;

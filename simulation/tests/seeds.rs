@@ -69,6 +69,13 @@ fn a_device_keeps_one_state_while_a_node_opens_its_shard() {
     pass(Scenario::Full, 1048..1049);
 }
 
+/// After a crash of all nodes, a light node hears of a region before it learns that the region has
+/// sessions.
+#[test]
+fn a_light_node_closes_the_sessions_of_its_earlier_run_in_a_region() {
+    pass(Scenario::Homes, 20_823_000_085..20_823_000_086);
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

@@ -10,7 +10,7 @@ use meridian_core::session::Registry;
 use meridian_core::shards::{CommandRefusal, Question, Respondent, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_shard::{ConnectionEpoch, NodeRun, ShardState, StoredSession, log};
+use meridian_shard::{ConnectionEpoch, NodeRun, StoredSession, log};
 
 use super::groups::LocalGroups;
 use super::other_nodes::OtherNodes;
@@ -58,43 +58,41 @@ fn is_before(run: NodeRun, present: NodeRun) -> bool {
     run.node == NodeId(0) || run.node == present.node && run.boot != present.boot
 }
 
-/// Closes the sessions of connections that ended with earlier runs of this node. `closed` has the
-/// shards that are done. Shards are opened one after the other, which takes long if they have much
-/// data, so each one counts for itself.
-pub(super) async fn close_own(groups: &LocalGroups, boot: u64, closed: &mut BTreeSet<ShardIndex>) {
+/// Closes the sessions of connections that ended with earlier runs of this node, and reports their
+/// devices. `reported` has the shards whose leaders need not be asked for such devices again.
+///
+/// No shard is ever done: the log may get a command of an earlier run late, and a node that has
+/// just started does not know yet which shards have sessions.
+pub(super) async fn close_own(
+    groups: &LocalGroups,
+    boot: u64,
+    reported: &mut BTreeSet<ShardIndex>,
+) {
+    let node = groups.id;
+    let present = NodeRun { node, boot };
+    let own = |run: NodeRun| is_before(run, present);
     for shard in groups.shards.iter() {
         let index = shard.index;
-        if closed.contains(&index) {
-            continue;
-        }
-        let node = groups.id;
-        let present = NodeRun { node, boot };
-        if !shard.has_replica() {
-            if shard.remote.current_report().is_some()
-                && leave_remote(groups, shard, present).await
-                && close_remote(groups, shard, present).await
+        let has_sessions = (shard.home_state()).is_some_and(|it| it.connected_runs().any(own));
+        if shard.has_replica() {
+            let has_devices = (shard.replica()).is_some_and(|it| it.carrying_runs().any(own));
+            // Without a leader, the commands would only wait.
+            if (has_sessions || has_devices)
+                && shard.leading.has_caught_up()
+                && shard.group.status().leader.is_some()
             {
-                closed.insert(index);
+                close(groups, index, own).await;
+                leave(groups, index, own).await;
             }
-            continue;
-        }
-        // The entries that this replica still lacks may hold more of them.
-        if !shard.leading.has_caught_up() || shard.group.status().leader.is_none() {
-            continue;
-        }
-        let own = |run: NodeRun| is_before(run, present);
-        if close(groups, index, own).await + leave(groups, index, own).await == 0 {
-            closed.insert(index);
+        } else if shard.remote.current_report().is_some() {
+            if !reported.contains(&index) && leave_remote(groups, shard, present).await {
+                reported.insert(index);
+            }
+            if has_sessions && groups.shards.catch_up_sessions(shard, ANSWER_TIMEOUT).await {
+                close(groups, index, own).await;
+            }
         }
     }
-}
-
-/// Closes the sessions of the earlier runs of this node, in a shard of which it has no replica.
-/// Returns whether the shard has none.
-async fn close_remote(groups: &LocalGroups, shard: &Shard, present: NodeRun) -> bool {
-    !groups.shards.may_have_sessions(shard)
-        || groups.shards.catch_up_sessions(shard, ANSWER_TIMEOUT).await
-            && close(groups, shard.index, |run| is_before(run, present)).await == 0
 }
 
 /// Closes sessions that their home shard opened too late, after their clients were refused because
@@ -190,12 +188,10 @@ pub(super) async fn close_lost(others: &OtherNodes) {
 }
 
 /// Reports to the devices of a shard that the connections to a `dead` run of a node have ended.
-/// Returns the number of such runs, or 1 if the replica is gone.
-async fn leave(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
+async fn leave(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) {
     let shard = groups.shards.get(index);
-    let count = |state: &ShardState| state.carrying_runs().filter(|run| dead(*run)).count();
-    let runs = shard.replica().map_or(1, |state| count(&state));
-    let mut after = (runs > 0).then(String::new);
+    let has_devices = (shard.replica()).is_some_and(|state| state.carrying_runs().any(&dead));
+    let mut after = has_devices.then(String::new);
     while let Some(behind) = after {
         let part = (shard.replica())
             .map(|state| state.lost_connections((behind.as_str(), DEVICES_MAX), &dead));
@@ -205,7 +201,6 @@ async fn leave(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -
             break;
         }
     }
-    runs
 }
 
 /// Does the same for the earlier runs of this node, in a shard of which it has no replica. Returns
@@ -257,20 +252,15 @@ fn run_of(record: &log::Session) -> NodeRun {
     }
 }
 
-/// Closes the sessions that count as connected to a `dead` run of a node. Returns their number, or
-/// 1 if this node has lost its view of the sessions meanwhile.
-async fn close(
-    groups: &LocalGroups,
-    index: ShardIndex,
-    dead: impl Fn(NodeRun) -> bool + Sync,
-) -> usize {
+/// Closes the sessions that count as connected to a `dead` run of a node.
+async fn close(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool + Sync) {
     let shard = groups.shards.get(index);
     let latest_epoch = {
         let Some(state) = shard.home_state() else {
-            return 0;
+            return;
         };
         if !state.connected_runs().any(&dead) {
-            return 0;
+            return;
         }
         state.latest_epoch().0
     };
@@ -290,7 +280,7 @@ async fn close(
         ControlFlow::Continue(())
     };
     if !shard.visit_sessions("", &mut note).await {
-        return 1;
+        return;
     }
     let count = closes.len();
     let mut last: Result<_, CommandRefusal> = Ok(meridian_shard::Reply::Done);
@@ -305,5 +295,4 @@ async fn close(
     if let Err(error) = last {
         tracing::debug!(shard = shard.name, %error, "Could not close lost connections yet");
     }
-    count
 }

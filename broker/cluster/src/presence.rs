@@ -38,7 +38,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     groups.shards.questions.register(EndedRuns);
     let mut changed = node.meta.changed();
     let begun = runtime::now();
-    let mut closed = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let mut caught_up = None;
     let drawn = ClusterId::draw();
     while !*stop.borrow() {
@@ -48,7 +48,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         node.others.know_members();
         node.start_replica_tasks();
         agree(&node, leads, drawn).await;
-        close_own(groups, node.boot, &mut closed).await;
+        close_own(groups, node.boot, &mut reported).await;
         if runtime::since(begun) > NODE_LOST_TIMEOUT {
             close_lost(&node.others).await;
         }
