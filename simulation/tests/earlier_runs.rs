@@ -15,7 +15,7 @@ fn a_session_that_the_log_opens_after_the_restart_of_its_node_is_closed() {
         let sim = Sim::new(1);
         let _guard = SimRuntime::enter(&sim);
         let cluster = environment_with(&sim, layout.with_sessions_in(&["eu"; 3])).cluster;
-        // Of five light nodes, two have no replica of the shard.
+        // Two of the five light nodes have no replica of the shard.
         for &id in cluster.ids {
             let earlier = cluster.boot(id);
             cluster.crash(id);
