@@ -76,6 +76,14 @@ fn a_light_node_closes_the_sessions_of_its_earlier_run_in_a_region() {
     pass(Scenario::Homes, 20_823_000_085..20_823_000_086);
 }
 
+/// In these runs, a region gets its own shard while a SUBSCRIBE waits for a leader.
+#[test]
+fn a_subscription_gets_the_latest_retained_message_of_a_region_that_moves() {
+    for seed in [20_823_001_055, 20_823_001_252] {
+        pass(Scenario::Light, seed..seed + 1);
+    }
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

@@ -234,6 +234,13 @@ impl ShardMap {
         Some(region.stage)
     }
 
+    /// The new shards whose topics still belong to their former shards on this node.
+    pub fn unrouted(&self) -> impl Iterator<Item = ShardIndex> {
+        let is_unrouted = |stage| matches!(stage, MoveStage::Opened | MoveStage::Held);
+        let regions = self.regions.iter();
+        regions.filter_map(move |region| is_unrouted(region.stage).then_some(region.shard))
+    }
+
     /// The former shards of the topics that belong to `shard`, without removed ones.
     #[must_use]
     pub fn sources(&self, shard: ShardIndex) -> Vec<ShardIndex> {

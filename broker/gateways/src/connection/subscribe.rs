@@ -4,13 +4,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use meridian_base::clock::wall_ms;
 use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
 use meridian_core::areas::{AreaError, AreaFilter};
 use meridian_core::broker::Broker;
 use meridian_core::delivery::ReplayRefusal;
-use meridian_core::router::{Reach, RoutedMessage, ShardIndex, ShardMap, text};
+use meridian_core::router::{MoveStage, Reach, RoutedMessage, ShardIndex, ShardMap, text};
 use meridian_core::session::{Route, RouteOptions};
 use meridian_core::sys::SysTopics;
 use meridian_mqtt::packet::{QoS, RetainHandling, Subscribe, Subscription};
@@ -21,7 +23,7 @@ use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{Offset, Reply, log};
 
 use super::areas::{ClientAreas, may_subscribe};
-use super::published::PendingShards;
+use super::published::{NEW_LEADER_TIMEOUT, PendingShards};
 use super::queue::QueueProgress;
 use super::replays::ClientReplays;
 use super::retained::{RetainedScans, Scan, send_retained};
@@ -36,6 +38,9 @@ const IN_RECORD_MAX: usize = 64;
 /// Number of subscriptions that a session may have while memory is short. Each takes about 500
 /// bytes, or 1,600 in a persistent session.
 const MODEST_MAX: usize = 1000;
+
+/// Delay before a SUBSCRIBE looks again whether this node routes a region to its new shard.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The results of one SUBSCRIBE packet.
 #[derive(Default)]
@@ -127,12 +132,9 @@ impl ClientSubscriptions {
         name_groups(&scope, asked.map(|wanted| &mut wanted.filter));
         // One map is used throughout. From a shard that it does not have, the subscription receives
         // all events.
-        let map = scope.broker.shards.map();
-        let filters = subscribe.filters.iter().map(|wanted| &wanted.filter);
-        let reached = reached(&map, filters);
-        if !catch_up(&scope, published, &reached).await {
+        let Some(map) = caught_up_map(&scope, published, &subscribe).await else {
             return scope.disconnect_unavailable();
-        }
+        };
         let replayed = self.replays.filter_count();
         let Some((starts, replays)) = since::locate(&scope, &subscribe, starts, replayed).await
         else {
@@ -327,6 +329,37 @@ impl ClientSubscriptions {
             results.take_own(&scope.broker.sys, &scan);
         }
         self.scans.push(scope, scan);
+    }
+}
+
+/// Returns the shard map for the filters of `subscribe`, after [`catch_up`] in their shards.
+///
+/// A region may get its own shard meanwhile. By the earlier map, the subscription would get an
+/// outdated retained message or none, and would miss the events that have replaced it.
+async fn caught_up_map(
+    scope: &SessionScope<'_>,
+    published: &mut PendingShards,
+    subscribe: &Subscribe,
+) -> Option<Arc<ShardMap>> {
+    let (shards, mut deadline) = (&scope.broker.shards, None);
+    let filters = || subscribe.filters.iter().map(|wanted| &wanted.filter);
+    loop {
+        let map = shards.map();
+        if !catch_up(scope, published, &reached(&map, filters())).await {
+            return None;
+        }
+        let is_ahead_of_map = |shard: ShardIndex| {
+            shards.get(shard).known_end() > Offset(0)
+                && reached(&map.with_stage(shard, MoveStage::Routed), filters()).contains(&shard)
+        };
+        let is_current = Arc::ptr_eq(&map, &shards.map()) && !map.unrouted().any(is_ahead_of_map);
+        let now = runtime::now();
+        if is_current || now > *deadline.get_or_insert(now + NEW_LEADER_TIMEOUT) {
+            return Some(map);
+        }
+        // The move waits for that.
+        drop(map);
+        runtime::sleep(RETRY_DELAY).await;
     }
 }
 
