@@ -84,6 +84,12 @@ fn a_subscription_gets_the_latest_retained_message_of_a_region_that_moves() {
     }
 }
 
+/// The device sends a fix for a region that is moving, and then two for the region of its state.
+#[test]
+fn fixes_do_not_overtake_one_that_follows_its_region() {
+    pass(Scenario::Light, 20_823_002_313..20_823_002_314);
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

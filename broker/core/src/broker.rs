@@ -497,7 +497,7 @@ impl Broker {
         let presumes_home = match home != DeviceHome::Unknown && tracking.is_newest_in(shard, &key)
         {
             true => home == DeviceHome::Presumed,
-            false => tracking.bring_for_fixes(&key, region, shard).await?,
+            false => (tracking.bring_for_fixes(&key, region, shard).await?).presumes_home,
         };
         Ok((key.into_owned(), presumes_home))
     }

@@ -71,6 +71,16 @@ impl LastFix {
 /// moves, unless another node has come between.
 type ExpectedTrace = (ShardIndex, u64);
 
+/// The result of [`Tracking::bring_for_fixes`].
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BroughtDevice {
+    /// The value for [`crate::shards::FixesItem::presumes_home`].
+    pub presumes_home: bool,
+    /// The device has stayed where it was, because the region of its fixes is moving. The log will
+    /// return these fixes, but would accept later ones for the device's present region.
+    pub has_stayed: bool,
+}
+
 impl Tracking {
     /// Moves the state of a device into `region` and to its shard `to`, where the next fixes go. If
     /// all of them are late, the device returns. `device` is its key.
@@ -110,8 +120,7 @@ impl Tracking {
         Ok(())
     }
 
-    /// Does the same as [`Tracking::bring`] for a publish that is about to be sent to `to`. Returns
-    /// the value of its [`crate::shards::FixesItem::presumes_home`].
+    /// Does the same as [`Tracking::bring`] for a publish that is about to be sent to `to`.
     ///
     /// # Errors
     /// [`CommandRefusal`] if the publish must not be sent.
@@ -120,12 +129,15 @@ impl Tracking {
         device: &str,
         region: &str,
         to: ShardIndex,
-    ) -> Result<bool, CommandRefusal> {
+    ) -> Result<BroughtDevice, CommandRefusal> {
         match self.bring(device, region, to).await {
-            Ok(()) => Ok(false),
+            Ok(()) => Ok(BroughtDevice::default()),
             // A region that moves now returns the fixes, and they follow it. An outline may show a
             // seal that is lifted already, so the leader must check.
-            Err(CommandRefusal::Moved) => Ok(!self.shards.get(to).has_replica()),
+            Err(CommandRefusal::Moved) => Ok(BroughtDevice {
+                presumes_home: !self.shards.get(to).has_replica(),
+                has_stayed: true,
+            }),
             Err(refused) => Err(refused),
         }
     }

@@ -39,7 +39,7 @@ mod unlogged;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crossing::{Crossed, run as run_crossings};
+pub use crossing::{BroughtDevice, Crossed, run as run_crossings};
 pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
 pub use freshness::Freshness;

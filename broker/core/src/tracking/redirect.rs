@@ -184,8 +184,8 @@ async fn prepare_shard(
         return Some((index, false));
     }
     let key = tracking.device_key(region, device);
-    let presumes_home = tracking.bring_for_fixes(&key, region, index).await.ok()?;
-    Some((index, presumes_home))
+    let brought = tracking.bring_for_fixes(&key, region, index).await.ok()?;
+    Some((index, brought.presumes_home))
 }
 
 /// Returns the shard that accepts the publish, as soon as there is one.

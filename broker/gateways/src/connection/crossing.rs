@@ -3,6 +3,7 @@
 //! `publish ─► **crossing** ─► the device's state moves ─► the leader's admission`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
@@ -10,6 +11,7 @@ use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{CommandRefusal, FixesPublish, SLOW_COMMAND_TIMEOUT, Shard};
 use meridian_core::tracking::DeviceHome;
+use meridian_mqtt::reason::ReasonCode;
 
 use super::devices::ConnectionDevices;
 
@@ -92,12 +94,21 @@ impl Crossing {
             runtime::sleep_until(due).await;
         }
         let tracking = &broker.tracking;
-        match tracking.bring_for_fixes(&device, &self.region, shard).await {
-            Ok(presumes_home) => {
-                self.fixes.item.presumes_home = presumes_home;
-                tracking.send_fixes(shard, self.fixes).await;
-            }
-            Err(refused) => self.fixes.send_result(Err(refused)),
+        let brought = match tracking.bring_for_fixes(&device, &self.region, shard).await {
+            Ok(brought) => brought,
+            Err(refused) => return self.fixes.send_result(Err(refused)),
+        };
+        self.fixes.item.presumes_home = brought.presumes_home;
+        let publisher = self.fixes.publisher();
+        let publisher = publisher.map(|(session, connection)| (Arc::clone(session), connection));
+        tracking.send_fixes(shard, self.fixes).await;
+        // The next fixes wait for these only when the log has returned them.
+        let shard = broker.shards.get(shard);
+        if brought.has_stayed
+            && unless_stalled(shard, shard.drained()).await.is_err()
+            && let Some((session, connection)) = publisher
+        {
+            session.refuse(connection, ReasonCode::ServerUnavailable);
         }
     }
 
