@@ -77,8 +77,6 @@ pub struct Watch {
     pub asked: Nanos,
     /// Time of the SUBACK.
     pub granted: Option<Nanos>,
-    /// The shards that the node regarded as down at the SUBSCRIBE or at the SUBACK.
-    pub down: Vec<String>,
     /// Arrived messages in order.
     pub arrivals: Vec<Arrival>,
     /// Time at which the client ended the connection, or noticed its end.

@@ -57,7 +57,6 @@ async fn watch(mut client: Client, environment: &Environment, life: Nanos) {
         watches.push(Watch {
             node: client.node,
             asked: environment.now(),
-            down: down_shards(environment, client.node),
             ..Default::default()
         });
         watches.len() - 1
@@ -77,11 +76,7 @@ async fn watch(mut client: Client, environment: &Environment, life: Nanos) {
     };
     let filters = WATCHED.map(String::from);
     if client.subscribe(&filters, QoS::AtLeastOnce, &take).await {
-        {
-            let watch = &mut environment.history.lock().watches[number];
-            watch.granted = Some(environment.now());
-            watch.down.extend(down_shards(environment, client.node));
-        }
+        environment.history.lock().watches[number].granted = Some(environment.now());
         while environment.now() < life || environment.heals() {
             match client.receive(environment.now() + SECOND / 2).await {
                 Received::Packet(Packet::Disconnect(_)) | Received::Lost => break,
@@ -91,12 +86,4 @@ async fn watch(mut client: Client, environment: &Environment, life: Nanos) {
         }
     }
     environment.history.lock().watches[number].ended = Some(environment.now());
-}
-
-fn down_shards(environment: &Environment, node: u64) -> Vec<String> {
-    let Some(node) = environment.cluster.node(node) else {
-        return Vec::new();
-    };
-    let down = node.shards.iter().filter(|shard| shard.is_down());
-    down.map(|shard| shard.name.clone()).collect()
 }

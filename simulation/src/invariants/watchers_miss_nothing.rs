@@ -26,11 +26,9 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
             // A node that has not heard of the move of a region asks the former shard.
             let region = topic.split('/').nth(1).unwrap_or_default();
             let stays = !view.cluster.new_regions().contains(&region);
-            // A SUBSCRIBE does not wait for the leader of a shard that is down.
-            let is_current = stays && !watch.down.iter().any(|shard| shard == region);
             let fault = gap(watch, &acked, &arrived)
                 .or_else(|| disorder(&acked, &arrived))
-                .or_else(|| stale(watch, &acked, &arrived).filter(|_| is_current));
+                .or_else(|| stale(watch, &acked, &arrived).filter(|_| stays));
             found.extend(fault.map(|fault| format!("{fault} on {topic}")));
         }
         let named = |fault| format!("watch {number} at node {} {fault}", watch.node);

@@ -60,22 +60,10 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
                     continue;
                 };
                 let due = end + 2 * Nanos::from(will.delay_s) * SECOND + 30 * SECOND;
-                let is_back = will.back.is_some() || has_later_will(first.keys(), payload);
-                if !is_back && due < now && will.opened > subscribed {
+                if will.back.is_none() && due < now && will.opened > subscribed {
                     faults.push(format!("{payload} has not come: {will:?}"));
                 }
             }
         }
     }
-}
-
-/// Whether the will of a later connection of the same client has `arrived`. That client has
-/// returned, even if it has got no CONNACK. A payload is `CLIENT/NUMBER`.
-fn has_later_will<'a>(mut arrived: impl Iterator<Item = &'a &'a str>, payload: &str) -> bool {
-    let parts = |payload: &'_ str| {
-        let (client, number) = payload.split_once('/').expect("a will client has made it");
-        (client.to_owned(), number.parse::<u64>().expect("the same"))
-    };
-    let (client, number) = parts(payload);
-    arrived.any(|other| matches!(parts(other), (of, later) if of == client && later > number))
 }
