@@ -61,8 +61,8 @@ fn is_before(run: NodeRun, present: NodeRun) -> bool {
 /// Closes the sessions of connections that ended with earlier runs of this node, and reports their
 /// devices. `reported` has the shards whose leaders need not be asked for such devices again.
 ///
-/// No shard is ever done: the log may get a command of an earlier run late, and a node that has
-/// just started does not know yet which shards have sessions.
+/// Each call looks at the sessions again: the log may get a command of an earlier run late, and a
+/// node that has just started does not know yet which shards have sessions.
 pub(super) async fn close_own(
     groups: &LocalGroups,
     boot: u64,

@@ -102,7 +102,7 @@ impl Crossing {
         let publisher = self.fixes.publisher();
         let publisher = publisher.map(|(session, connection)| (Arc::clone(session), connection));
         tracking.send_fixes(shard, self.fixes).await;
-        // The next fixes wait for these only when the log has returned them.
+        // Until the log has returned these fixes, the next ones could overtake them.
         let shard = broker.shards.get(shard);
         if brought.has_stayed
             && unless_stalled(shard, shard.drained()).await.is_err()
