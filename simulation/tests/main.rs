@@ -15,6 +15,7 @@ mod operators;
 mod order;
 mod outages;
 mod redelivery;
+mod retained_moves;
 mod retained_quota;
 mod rules;
 mod seeds;

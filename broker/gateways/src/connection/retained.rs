@@ -4,6 +4,7 @@
 //! filters that match all of them. Messages that are published after the subscription has taken
 //! effect come as events, and are left out here. A persistent session keeps its scans: `owed`.
 
+mod moves;
 mod owed;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -14,7 +15,7 @@ use std::time::Duration;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::delivery::RetainedScanQuestion;
-use meridian_core::router::{RoutedMessage, ShardIndex, ShardMap, topic};
+use meridian_core::router::{RoutedMessage, ShardIndex, topic};
 use meridian_core::session::Mail;
 use meridian_core::shards::{CommandRefusal, Respondent, Shard, Shards};
 use meridian_mqtt::packet::QoS;
@@ -25,6 +26,7 @@ use meridian_proto::cluster::v1;
 use meridian_shard::{Offset, Reply, log};
 use prost::Message as _;
 
+pub(super) use self::moves::ScanMap;
 use super::link::AcceptedClient;
 use super::queue::{QueueProgress, page_limit};
 use super::scope::SessionScope;
@@ -51,11 +53,9 @@ pub(super) struct Scan {
     pub(super) subscription_ids: Vec<u32>,
     /// Shards that are still to be read, each with the first event that the subscription receives.
     pub(super) shards: VecDeque<(ShardIndex, Offset)>,
-    /// Position in the first of these shards.
+    /// Position in the first of these shards. A read that leaves none has come to the shard's end.
     pub(super) cursor: Option<ScanCursor>,
-    /// The shard map at the time of the subscription, if regions had left shards by then. The
-    /// messages that those regions left behind are not read.
-    pub(super) map: Option<Arc<ShardMap>>,
+    pub(super) map: ScanMap,
 }
 
 impl Scan {
@@ -67,8 +67,7 @@ impl Scan {
         page: &mut RetainedPage,
     ) {
         let (topic, retained) = found;
-        let has_left = |map: &Arc<ShardMap>| map.topic_has_left(shard, topic);
-        if self.map.as_ref().is_some_and(has_left) {
+        if self.map.has_left(shard, topic) {
             return;
         }
         let message = match self.filter.pattern().starts_with(PROTOBUF) {
@@ -78,14 +77,6 @@ impl Scan {
         if let Some(message) = message {
             page.take(&message, self);
         }
-    }
-
-    /// Goes on at `cursor`, or without one in the next shard.
-    fn go_on(&mut self, cursor: Option<ScanCursor>) {
-        if cursor.is_none() {
-            self.shards.pop_front();
-        }
-        self.cursor = cursor;
     }
 
     /// Reads on in the replica of this node. Returns false if there is none.
@@ -103,7 +94,7 @@ impl Scan {
                 false => ControlFlow::Continue(()),
             }
         });
-        self.go_on(rest);
+        self.cursor = rest;
         true
     }
 
@@ -144,18 +135,18 @@ impl Scan {
                 break;
             }
         }
-        self.go_on(cursor);
+        self.cursor = cursor;
         true
     }
 
-    /// Splits off the search in the first shard.
-    fn split_first(&mut self) -> Scan {
+    /// The same search in another shard.
+    fn of_shard(&self, shard: (ShardIndex, Offset)) -> Scan {
         Scan {
             filter: self.filter.clone(),
             qos: self.qos,
             subscription_ids: self.subscription_ids.clone(),
-            shards: self.shards.pop_front().into_iter().collect(),
-            cursor: self.cursor.take(),
+            shards: [shard].into(),
+            cursor: None,
             map: self.map.clone(),
         }
     }
@@ -224,6 +215,7 @@ impl Scans {
             ..Default::default()
         };
         let (mut steps, begun) = (0, runtime::now());
+        self.follow_moves_of_first(&broker.shards.map());
         while let Some(scan) = self.open.front_mut()
             && !page.is_full()
             && steps < STEPS_MAX
@@ -232,22 +224,37 @@ impl Scans {
             scan.note_in(&mut self.moved);
             let Some((index, below)) = scan.shards.front().copied() else {
                 self.open.pop_front();
+                self.follow_moves_of_first(&broker.shards.map());
                 continue;
             };
             let shard = broker.shards.get(index);
-            if scan.read(shard, below, &mut page) {
-                continue;
-            }
-            let has_failed = self.postponed.iter().any(|late| late.shards[0].0 == index);
+            let is_local = scan.read(shard, below, &mut page);
+            let has_failed = || self.postponed.iter().any(|late| late.shards[0].0 == index);
             let shards = (&*broker.shards, shard);
-            if has_failed || !Box::pin(scan.ask(shards, below, &mut page)).await {
-                self.postponed.push(scan.split_first());
-            }
-            if runtime::since(begun) >= PAGE_TIMEOUT {
+            let has_read =
+                is_local || !has_failed() && Box::pin(scan.ask(shards, below, &mut page)).await;
+            self.follow_moves_of_first(&broker.shards.map());
+            self.go_on(has_read);
+            if !is_local && runtime::since(begun) >= PAGE_TIMEOUT {
                 break;
             }
         }
         page
+    }
+
+    /// Takes the first scan to its next shard if this one is at its end, or could not be read.
+    fn go_on(&mut self, has_read: bool) {
+        let Some(scan) = self.open.front_mut() else {
+            return;
+        };
+        if has_read && scan.cursor.is_some() {
+            return;
+        }
+        let (shard, cursor) = (scan.shards.pop_front(), scan.cursor.take());
+        if let Some(shard) = shard.filter(|_| !has_read) {
+            let late = scan.of_shard(shard);
+            self.postponed.push(Scan { cursor, ..late });
+        }
     }
 }
 

@@ -26,7 +26,7 @@ use super::areas::{ClientAreas, may_subscribe};
 use super::published::{NEW_LEADER_TIMEOUT, PendingShards};
 use super::queue::QueueProgress;
 use super::replays::ClientReplays;
-use super::retained::{RetainedScans, Scan, send_retained};
+use super::retained::{RetainedScans, Scan, ScanMap, send_retained};
 use super::scope::SessionScope;
 use super::since::{self, SubscriptionStart};
 use super::tenant::{name_fence, name_groups};
@@ -145,10 +145,9 @@ impl ClientSubscriptions {
             ..Default::default()
         };
         let mut reasons = Vec::with_capacity(subscribe.filters.len());
-        // A copy, because a moving region waits until the current map is no longer in use.
-        let before = map.has_moved().then(|| Arc::new(ShardMap::clone(&map)));
+        let scan_map = ScanMap::of(&map);
         for (wanted, start) in subscribe.filters.iter().zip(&starts) {
-            let (id, maps) = (subscribe.subscription_id, (&*map, before.as_ref()));
+            let (id, maps) = (subscribe.subscription_id, (&*map, &scan_map));
             reasons.push(self.add(&scope, wanted, start, id, maps, &mut results));
         }
         // A moving region waits for this.
@@ -227,7 +226,7 @@ impl ClientSubscriptions {
         wanted: &Subscription,
         start: &SubscriptionStart,
         subscription_id: Option<u32>,
-        (map, before): (&ShardMap, Option<&Arc<ShardMap>>),
+        (map, scan_map): (&ShardMap, &ScanMap),
         results: &mut SubscribeResults,
     ) -> ReasonCode {
         let (filter, is_new, area) = match self.admit(scope, wanted, start, results) {
@@ -278,7 +277,7 @@ impl ClientSubscriptions {
             subscription_ids: subscription_id.into_iter().collect(),
             shards,
             cursor: None,
-            map: before.cloned(),
+            map: scan_map.clone(),
         };
         self.begin_scan(scope, scan, wants_retained, results);
         ReasonCode::granted(wanted.qos)

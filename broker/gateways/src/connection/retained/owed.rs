@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meridian_core::router::{ShardMap, qos};
+use meridian_core::router::{ShardIndex, ShardMap, qos};
 use meridian_core::shards::Shards;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_mqtt::topic_map::ScanCursor;
 use meridian_shard::{Offset, log};
 
-use super::{RetainedScans, Scan, Scans};
+use super::moves::{BEFORE_ALL_EVENTS, new_shards};
+use super::{RetainedScans, Scan, ScanMap, Scans};
 use crate::connection::scope::SessionScope;
 
 impl Scan {
@@ -50,6 +51,8 @@ impl RetainedScans {
         let Some(scans) = &mut self.0 else {
             return Vec::new();
         };
+        // After a renewed subscription, the next connection cannot tell which shards are new.
+        scans.follow_moves(&shards.map());
         let moved = scans.moved.iter_mut().flat_map(std::mem::take);
         let mut owed: BTreeMap<_, _> = moved.map(|filter| (filter, Vec::new())).collect();
         for scan in scans.open.iter().chain(&scans.postponed) {
@@ -91,7 +94,7 @@ impl RetainedScans {
     pub(in crate::connection) fn go_on_with(
         &mut self,
         subscription: &log::Subscription,
-        map: &ShardMap,
+        map: &Arc<ShardMap>,
     ) {
         let Ok(filter) = subscription.filter.parse::<TopicFilter>() else {
             return;
@@ -100,18 +103,17 @@ impl RetainedScans {
         let owed =
             owed.filter_map(|it| Some((map.named(&it.source)?, (it.below, it.cursor.clone()))));
         let mut owed: BTreeMap<_, _> = owed.collect();
-        // Regions may have taken their messages to new shards, where these are before all events.
-        for shard in map.of_filter(&filter).shards() {
-            if shard.at() >= subscription.shards as usize {
-                owed.entry(*shard).or_insert((0, None));
-            }
+        let was_reached =
+            |shard: ShardIndex| subscription.since.contains_key(&map.names()[shard.at()]);
+        for shard in new_shards(map, &filter, owed.keys().copied().collect(), was_reached) {
+            owed.insert(shard, (BEFORE_ALL_EVENTS.0, None));
         }
         let (scans, options) = (
             self.0.get_or_insert_default(),
             subscription.options.unwrap_or_default(),
         );
         scans.moved.get_or_insert_default().insert(filter.clone());
-        let before = map.has_moved().then(|| Arc::new(map.clone()));
+        let map = ScanMap::of(map);
         scans
             .open
             .extend(owed.into_iter().map(|(shard, (below, cursor))| Scan {
@@ -120,7 +122,7 @@ impl RetainedScans {
                 subscription_ids: options.subscription_id.into_iter().collect(),
                 shards: [(shard, Offset(below))].into(),
                 cursor: cursor.map(ScanCursor::from),
-                map: before.clone(),
+                map: map.clone(),
             }));
     }
 }

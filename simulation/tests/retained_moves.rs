@@ -1,0 +1,178 @@
+//! A slow subscriber takes retained messages while their region gets its own shard.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_core::router::MoveStage;
+use meridian_mqtt::packet::{Packet, PacketId, Publish, QoS};
+use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
+use meridian_simulation::layout::Layout;
+use meridian_simulation::sim::{CLIENTS, SECOND, Sim, SimRuntime};
+
+use crate::support::failovers::{call, wait};
+use crate::support::{WAIT_MAX, environment_with};
+
+/// Several times as many as a connection reads ahead.
+const VANS: u16 = 600;
+const REGION: &str = "us-east";
+const LIVE: u32 = 0;
+const PERSISTENT: u32 = 3600;
+
+/// A subscriber at node 1 that has acknowledged none of its `unacknowledged` messages.
+struct Reader {
+    client: Client,
+    unacknowledged: Vec<Publish>,
+}
+
+/// A cluster in which each van has the retained status "old".
+fn with_statuses(sim: &Arc<Sim>, layout: Layout) -> Environment {
+    let environment = environment_with(sim, layout.with_new_regions(&[REGION]));
+    publish_statuses(&environment, "old");
+    environment
+}
+
+fn publish_statuses(environment: &Environment, status: &'static str) {
+    let (sim, environment) = (Arc::clone(&environment.cluster.sim), environment.clone());
+    call(&sim, CLIENTS, async move {
+        let opened = Client::open(&environment, 2, connect_packet("vans", true, 0, None)).await;
+        let mut vans = opened.expect("the node serves").0;
+        for van in 1..=VANS {
+            let topic = format!("gps/{REGION}/van-{van}/status");
+            let id = PacketId::new(van);
+            vans.send(&publish_packet(
+                &topic,
+                status,
+                QoS::AtLeastOnce,
+                true,
+                id,
+                false,
+            ));
+            let answer = vans.receive(environment.cluster.sim.now() + WAIT_MAX).await;
+            assert!(matches!(answer, Received::Packet(Packet::PubAck(_))));
+        }
+    });
+}
+
+/// Connects, and subscribes unless the session is there.
+fn connect(environment: &Environment, expiry_s: u32) -> Reader {
+    let (sim, environment) = (Arc::clone(&environment.cluster.sim), environment.clone());
+    call(&sim, CLIENTS, async move {
+        let mut connect = connect_packet("reader", false, expiry_s, None);
+        connect.properties.receive_maximum = std::num::NonZeroU16::new(4);
+        let opened = Client::open(&environment, 1, connect).await;
+        let (mut client, connack) = opened.expect("the node serves");
+        let (filters, mut unacknowledged) = ([format!("gps/{REGION}/+/status")], Vec::new());
+        let keep = |_: &mut Client, packet| match packet {
+            Packet::Publish(publish) => unacknowledged.push(publish),
+            other => panic!("{other:?}"),
+        };
+        let is_subscribed = connack.session_present;
+        assert!(is_subscribed || client.subscribe(&filters, QoS::AtLeastOnce, keep).await);
+        Reader {
+            client,
+            unacknowledged,
+        }
+    })
+}
+
+/// Begins the move, and waits until the subscriber's node has come to `stage`.
+fn move_region(environment: &Environment, stage: MoveStage) {
+    let (sim, node) = (
+        &environment.cluster.sim,
+        environment.cluster.node(1).unwrap(),
+    );
+    let asked = Arc::clone(&node);
+    let adding = async move {
+        asked.cluster.regions.add_region(REGION).await.unwrap();
+    };
+    sim.spawn(1, Box::pin(adding));
+    let has_come = || node.shards.map().stage(REGION) == Some(stage);
+    assert!(wait(sim, WAIT_MAX, has_come));
+}
+
+fn pass_seconds(sim: &Arc<Sim>, seconds: u64) {
+    sim.run_until(sim.now() + seconds * SECOND, || false);
+}
+
+/// Takes all messages, and counts the vans by the status that came last.
+fn last_statuses(environment: &Environment, mut reader: Reader) -> Vec<(String, u16)> {
+    let sim = Arc::clone(&environment.cluster.sim);
+    let last = call(&environment.cluster.sim, CLIENTS, async move {
+        let mut last = BTreeMap::new();
+        loop {
+            for publish in reader.unacknowledged.drain(..) {
+                (reader.client).acknowledge(Packet::PubAck, publish.packet_id.unwrap());
+                last.insert(publish.topic, publish.payload);
+            }
+            match reader.client.receive(sim.now() + 10 * SECOND).await {
+                Received::Packet(Packet::Publish(publish)) => reader.unacknowledged.push(publish),
+                Received::Nothing => return last,
+                other => panic!("{other:?}"),
+            }
+        }
+    });
+    let mut counts = BTreeMap::new();
+    for status in last.into_values() {
+        let status = String::from_utf8(status.to_vec()).unwrap();
+        *counts.entry(status).or_default() += 1;
+    }
+    Vec::from_iter(counts)
+}
+
+/// The region leaves the shard of a shorter name, the default shards, or a shard of other nodes.
+fn layouts() -> [Layout; 3] {
+    [
+        Layout::with_region("us"),
+        Layout::with_region("eu"),
+        Layout::with_shares(&["us"]),
+    ]
+}
+
+#[test]
+fn a_subscriber_gets_the_messages_that_the_former_shard_has_dropped_meanwhile() {
+    for expiry_s in [LIVE, PERSISTENT] {
+        for (number, layout) in layouts().into_iter().enumerate() {
+            let sim = Sim::new(1);
+            let _guard = SimRuntime::enter(&sim);
+            let environment = with_statuses(&sim, layout);
+            let reader = connect(&environment, expiry_s);
+            move_region(&environment, MoveStage::Routed);
+            pass_seconds(&sim, 10);
+            let last = last_statuses(&environment, reader);
+            assert_eq!(last, [("old".into(), VANS)], "{number}, {expiry_s}");
+            environment.cluster.end();
+        }
+    }
+}
+
+#[test]
+fn a_copy_in_the_former_shard_does_not_come_behind_its_replacement() {
+    for expiry_s in [LIVE, PERSISTENT] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let environment = with_statuses(&sim, Layout::with_region("us"));
+        // The former shard keeps its copy until this node routes to the new shard.
+        environment.cluster.crash(3);
+        pass_seconds(&sim, 8);
+        let reader = connect(&environment, expiry_s);
+        move_region(&environment, MoveStage::Routed);
+        publish_statuses(&environment, "new");
+        let last = last_statuses(&environment, reader);
+        assert_eq!(last, [("new".into(), VANS)], "{expiry_s}");
+        environment.cluster.end();
+    }
+}
+
+#[test]
+fn a_session_that_has_subscribed_during_the_move_gets_the_rest_in_its_next_connection() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = with_statuses(&sim, Layout::with_region("us"));
+    move_region(&environment, MoveStage::Opened);
+    drop(connect(&environment, PERSISTENT));
+    pass_seconds(&sim, 15);
+    let reader = connect(&environment, PERSISTENT);
+    let last = last_statuses(&environment, reader);
+    assert_eq!(last, [("old".into(), VANS)]);
+    environment.cluster.end();
+}
