@@ -119,6 +119,7 @@ pub use presence::{end_drain, run_presence};
 pub use readiness::{QUORUM_TIMEOUT, run as run_readiness, run_kept_out};
 pub use reads::{ReplicaPosition, leader_silence_ms, read_position};
 pub use region_moves::run as run_region_moves;
+pub use region_questions::has_sealed;
 pub use region_removal::{NotRemoved, remove_region};
 pub use region_routing::run as run_regions;
 pub use removal::run as run_removal;

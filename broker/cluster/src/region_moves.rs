@@ -16,7 +16,7 @@ use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 use tokio::sync::watch;
 
-use super::region_questions::progress;
+use super::region_questions::has_sealed;
 use super::region_removal::Removals;
 use super::region_steps::{import, proposed, standings};
 use super::regions::RegionShards;
@@ -121,9 +121,8 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
 }
 
 async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Result<(), String> {
-    let known = progress(&local.groups.shards, source).await;
-    let seals = known.map_err(|error| error.to_string())?.seals;
-    if seals.iter().any(|seal| seal.region == region.name) {
+    let is_sealed = has_sealed(&local.groups.shards, source, &region.name).await;
+    if is_sealed.map_err(|error| error.to_string())? {
         return Ok(());
     }
     let roots = {

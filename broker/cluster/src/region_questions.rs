@@ -33,6 +33,15 @@ pub(super) async fn progress(shards: &Shards, shard: &Shard) -> Result<log::Shar
     (shards.ask(shard, &RegionProgress, query, Respondent::Replica)).await
 }
 
+/// Whether `source` has sealed `region`. It has if an earlier answer to this node has shown that.
+///
+/// # Errors
+/// No replica of `source` has answered.
+pub async fn has_sealed(shards: &Shards, source: &Shard, region: &str) -> Result<bool, Unanswered> {
+    let seals = progress(shards, source).await?.seals;
+    Ok(seals.iter().any(|seal| seal.region == region))
+}
+
 /// The next part of a region that `source` has sealed.
 pub(super) async fn export(
     shards: &Shards,

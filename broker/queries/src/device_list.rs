@@ -14,8 +14,9 @@ use crate::device_states::{shown_device, view_of};
 use crate::gaps::{self, readable_shards};
 use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, caller_regions, count_of,
-    read_each, sees,
+    read_all, sees,
 };
+use crate::region_moves::MoveWatch;
 use crate::selected_keys::keys_of_caller;
 
 /// Devices that are visited while the shard is locked.
@@ -79,23 +80,34 @@ impl DeviceSelection {
     ) -> Result<KeyedDevices, QueryFailure> {
         let mut found = Vec::new();
         let of_shard = |shard| first_in(node, shard, self.query(after.to_owned(), count));
-        for (_, devices) in read_each(self.shards(node).await?, of_shard).await? {
+        for (_, devices) in self.within_regions(read_all(node, of_shard)).await? {
             found.extend(devices);
         }
         found.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(found.into_iter().take(count).filter_map(view_of).collect())
     }
 
-    /// The shards to ask. Only those of the selected regions are needed.
-    pub(crate) async fn shards<'a>(&self, node: &'a Node) -> Result<Vec<&'a Shard>, QueryFailure> {
+    /// Runs `reads`, which need only the shards of the selected regions.
+    fn within_regions<F: Future>(&self, reads: F) -> impl Future<Output = F::Output> + use<F> {
         let regions = match self.0.regions.as_ref().filter(|regions| !regions.has_all) {
             Some(regions) => VisibleRegions::only(regions.names.clone()),
             None => VisibleRegions::default(),
         };
-        gaps::within(&regions, self.0.region.as_deref(), async {
-            readable_shards(node)
-        })
-        .await
+        gaps::within(&regions, self.0.region.as_deref(), reads)
+    }
+
+    /// The shards to ask.
+    pub(crate) async fn shards<'a>(&self, node: &'a Node) -> Result<Vec<&'a Shard>, QueryFailure> {
+        self.within_regions(async { readable_shards(node) }).await
+    }
+
+    /// See [`MoveWatch::accepts_read`].
+    pub(crate) async fn accepts_read(
+        &self,
+        node: &Node,
+        moves: &mut MoveWatch,
+    ) -> Result<bool, QueryFailure> {
+        self.within_regions(moves.accepts_read(node)).await
     }
 
     /// Some devices of one shard after the key `after`, and the key after which more may follow.
@@ -110,23 +122,28 @@ impl DeviceSelection {
         Ok((devices, list.more_after))
     }
 
-    /// Calls `visit` with the key and the state of each device, one shard after the other.
-    pub async fn for_each(
+    /// The values that `pick` takes from the key and the state of each device, one shard after the
+    /// other.
+    pub async fn filter_map<T>(
         &self,
         node: &Node,
-        mut visit: impl FnMut(String, DeviceView),
-    ) -> Result<(), QueryFailure> {
-        for shard in self.shards(node).await? {
-            let mut next = Some(String::new());
-            while let Some(after) = next {
-                let devices;
-                (devices, next) = self.part(node, shard, after).await?;
-                for (key, device) in devices {
-                    visit(key, device);
+        pick: impl Fn(String, DeviceView) -> Option<T>,
+    ) -> Result<Vec<T>, QueryFailure> {
+        let mut moves = MoveWatch::begin(node);
+        loop {
+            let mut picked = Vec::new();
+            for shard in self.shards(node).await? {
+                let mut next = Some(String::new());
+                while let Some(after) = next {
+                    let devices;
+                    (devices, next) = self.part(node, shard, after).await?;
+                    picked.extend(devices.into_iter().filter_map(|(key, it)| pick(key, it)));
                 }
             }
+            if self.accepts_read(node, &mut moves).await? {
+                return Ok(picked);
+            }
         }
-        Ok(())
     }
 
     fn query(&self, after: String, count: usize) -> v1::DeviceListQuery {

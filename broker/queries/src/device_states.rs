@@ -20,6 +20,7 @@ use crate::gaps;
 use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, read_each, unanswered,
 };
+use crate::region_moves::{MoveEffect, MoveWatch, is_routed};
 
 /// After a query with more keys, other tasks may run.
 const KEYS_WITHOUT_PAUSE_MAX: usize = 100;
@@ -70,6 +71,39 @@ impl DeviceStates {
         scope: &Scope,
         keys: &[String],
     ) -> Result<Self, QueryFailure> {
+        let mut moves = MoveWatch::begin(node);
+        loop {
+            let mut states = Self::read_once(node, scope, keys).await?;
+            let mut unseen = Vec::from_iter(keys.iter().filter(|key| !states.has_state(key)));
+            let is_aside = unseen.iter().any(|key| states.is_aside(key));
+            // A former shard has an entry of each device that a move still holds up.
+            let needs = |node: &Node, shard: &Shard| {
+                is_aside || !unseen.is_empty() && is_routed(node, shard)
+            };
+            match moves.effect(node, &needs).await {
+                MoveEffect::None => {}
+                MoveEffect::Outdated => continue,
+                MoveEffect::Lacks(shards) => {
+                    unseen.retain(|key| states.is_aside(key));
+                    let with_shard = |key: &String| (key.clone(), shards[0].name.clone());
+                    states.uncertain.extend(unseen.into_iter().map(with_shard));
+                }
+            }
+            return Ok(states);
+        }
+    }
+
+    fn has_state(&self, key: &str) -> bool {
+        (self.entries(key).iter()).any(|(_, entry)| entry.state.is_some())
+    }
+
+    /// Whether a shard has set a device aside, because its region gets another shard.
+    fn is_aside(&self, key: &str) -> bool {
+        let is_aside = |entry: &Entry| entry.state.is_none() && entry.departure.is_none();
+        self.entries(key).iter().any(|(_, entry)| is_aside(entry))
+    }
+
+    async fn read_once(node: &Node, scope: &Scope, keys: &[String]) -> Result<Self, QueryFailure> {
         let mut states = DeviceStates {
             regions: scope.regions().clone(),
             ..DeviceStates::default()

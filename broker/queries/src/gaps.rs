@@ -93,7 +93,7 @@ pub fn needed_shards(node: &Node) -> Vec<&Shard> {
         .collect()
 }
 
-fn is_needed(node: &Node, shard: &Shard) -> bool {
+pub(crate) fn is_needed(node: &Node, shard: &Shard) -> bool {
     RULE.try_with(|rule| concerns(node, shard, &rule.regions))
         .unwrap_or(true)
 }

@@ -29,6 +29,7 @@ pub mod last_position;
 pub mod live_events;
 pub mod located;
 pub mod questions;
+mod region_moves;
 pub mod selected_keys;
 pub mod topics;
 pub mod trips;

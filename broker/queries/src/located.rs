@@ -19,6 +19,7 @@ use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, ask_all, caller_regions,
     count_of, read_all, sees,
 };
+use crate::region_moves::MoveWatch;
 use crate::selected_keys::keys_of_caller;
 
 /// Devices that are visited while the shard is locked.
@@ -159,6 +160,21 @@ pub async fn candidates_in(
     area: Area<'_>,
     fences_revision: u64,
 ) -> Result<BTreeSet<String>, QueryFailure> {
+    let mut moves = MoveWatch::begin(node);
+    loop {
+        let keys = read_candidates(node, scope, area, fences_revision).await?;
+        if moves.accepts_read(node).await? {
+            return Ok(keys);
+        }
+    }
+}
+
+async fn read_candidates(
+    node: &Node,
+    scope: &Scope,
+    area: Area<'_>,
+    fences_revision: u64,
+) -> Result<BTreeSet<String>, QueryFailure> {
     let mut keys = BTreeSet::new();
     for shard in readable_shards(node)? {
         // A shard gets a change of the fences after the meta group.
@@ -196,7 +212,6 @@ pub async fn in_area(
         positions.extend(found);
     }
     let mut found = without_moved(node, positions).await?;
-    found.sort_by(|a, b| a.device.cmp(&b.device));
     found.truncate(count_of(query.count));
     Ok(found)
 }
@@ -218,7 +233,8 @@ async fn in_area_of(
     }
 }
 
-/// Removes the positions that devices have left behind after a move to another shard.
+/// Removes the positions that devices have left behind after a move to another shard. Sorts the
+/// others by key.
 async fn without_moved(
     node: &Node,
     positions: Vec<v1::ShownPosition>,
@@ -245,7 +261,11 @@ async fn without_moved(
         })
     };
     let present = positions.into_iter().filter(is_present);
-    Ok(present.filter_map(located_of).collect())
+    let mut found = Vec::from_iter(present.filter_map(located_of));
+    // The node that answers for the former shard of a region may not route to the new one yet.
+    found.sort_by(|a, b| (&a.device, b.fix.ts_ms).cmp(&(&b.device, a.fix.ts_ms)));
+    found.dedup_by(|a, b| a.device == b.device);
+    Ok(found)
 }
 
 fn place_in_query(at: Coordinate) -> v1::PlaceE7 {

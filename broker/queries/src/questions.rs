@@ -18,6 +18,7 @@ use prost::Message;
 
 pub use crate::failure::{AnswerError, QueryFailure};
 use crate::gaps::readable_shards;
+use crate::region_moves::MoveWatch;
 
 /// Devices in one answer. A longer list continues with another question.
 pub const ANSWER_DEVICES_MAX: usize = 2000;
@@ -87,12 +88,19 @@ pub(crate) async fn ask_all<'a, Q: ShardQuery>(
     read_all(node, |shard| ask(node, shard, query)).await
 }
 
-/// [`read_each`] for all shards, as far as the rule for [gaps](crate::gaps) needs them.
+/// [`read_each`] for all shards, as far as the rule for [gaps](crate::gaps) needs them. Reads
+/// again if a region has moved meanwhile.
 pub(crate) async fn read_all<'a, T: Send, F: Future<Output = Result<T, QueryFailure>> + Send>(
     node: &'a Node,
-    read: impl Fn(&'a Shard) -> F,
+    read: impl Fn(&'a Shard) -> F + Sync,
 ) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {
-    read_each(readable_shards(node)?, read).await
+    let mut moves = MoveWatch::begin(node);
+    loop {
+        let found = read_each(readable_shards(node)?, &read).await?;
+        if moves.accepts_read(node).await? {
+            return Ok(found);
+        }
+    }
 }
 
 /// Calls `read` for each shard: for one replica of this node after the other, and then for all

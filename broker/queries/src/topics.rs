@@ -16,9 +16,11 @@ use meridian_proto::cluster::v1;
 use meridian_shard::{Offset, log};
 use prost::Message as _;
 
+use crate::gaps::readable_shards;
 use crate::questions::{
-    AnswerError, LONG_TIMEOUT, QueryFailure, ShardQuery, ask, caller_regions, count_of, read_all,
+    AnswerError, LONG_TIMEOUT, QueryFailure, ShardQuery, ask, caller_regions, count_of, read_each,
 };
+use crate::region_moves::MoveWatch;
 
 /// Topics that are visited under one lock of a shard's state.
 const VISITS_MAX: usize = 256;
@@ -56,21 +58,21 @@ pub async fn retained_page(
         after: after.map(str::to_owned),
         ..query_of(scope, filter.as_str(), limit)
     };
-    let reach = node.shards.map().of_filter(filter);
-    let reached = reach.shards();
-    let answers = read_all(node, |shard| async move {
-        match reached.contains(&shard.index) {
-            true => ask(node, shard, query).await,
-            false => Ok(v1::RetainedList::default()),
+    let mut moves = MoveWatch::begin(node);
+    let answers = loop {
+        let (reach, mut shards) = (node.shards.map().of_filter(filter), readable_shards(node)?);
+        shards.retain(|shard| reach.shards().contains(&shard.index));
+        let answers = read_each(shards, |shard| ask(node, shard, query)).await?;
+        if moves.accepts_read(node).await? {
+            break answers.into_iter();
         }
-    });
-    let answers = answers.await?.into_iter();
+    };
     let mut found: Vec<_> = answers.flat_map(|(_, answer)| answer.messages).collect();
     found.sort_by(|a, b| a.topic.split('/').cmp(b.topic.split('/')));
     let count = PageRoom::new(limit).count(found.iter().map(v1::ListedRetained::encoded_len));
     let has_more = found.len() > count;
     found.truncate(count);
-    // Two shards have the messages of a region that is moving.
+    // The node that answers for the former shard of a region may not route to the new one yet.
     found.dedup_by(|a, b| a.topic == b.topic);
     Ok((found, has_more))
 }
@@ -92,8 +94,14 @@ pub async fn retained_message(
         with_payloads: true,
         ..query_of(scope, topic.as_str(), 1)
     };
-    let shard = node.shards.get(node.shards.map().of_topic(topic));
-    Ok(ask(node, shard, &query).await?.messages.pop())
+    let mut moves = MoveWatch::begin(node);
+    loop {
+        let shard = node.shards.get(node.shards.map().of_topic(topic));
+        let found = ask(node, shard, &query).await?.messages.pop();
+        if found.is_some() || moves.accepts_read(node).await? {
+            return Ok(found);
+        }
+    }
 }
 
 fn query_of(scope: &Scope, filter: &str, limit: usize) -> v1::RetainedListQuery {

@@ -106,14 +106,11 @@ pub(crate) async fn forget_silent(
     };
     removal::catch_up(&api.node).await?;
     let since_ms = wall_ms().saturating_sub(i64::try_from(silent.as_millis()).unwrap_or(i64::MAX));
-    let mut keys = HashSet::new();
-    let add_if_silent = |key: String, device: DeviceView| {
-        if device.heard_ms.unwrap_or(device.last.ts_ms) < since_ms {
-            keys.insert(key);
-        }
+    let if_silent = |key: String, device: DeviceView| {
+        (device.heard_ms.unwrap_or(device.last.ts_ms) < since_ms).then_some(key)
     };
     let own = DeviceSelection::all(caller.scope());
-    own.for_each(&api.node, add_if_silent).await?;
+    let keys = HashSet::from_iter(own.filter_map(&api.node, if_silent).await?);
     let devices = keys.len();
     #[expect(
         clippy::disallowed_methods,

@@ -150,10 +150,14 @@ async fn count_vehicles(
             matches.insert(key, choice.has(&known));
         }
     });
-    let visit = |key: String, device: DeviceView| {
+    let with_match = |key: String, device: DeviceView| {
         let known = known_vehicle(&node.cluster.meta.lock(), &device.region, device_name(&key));
-        matches.insert(key, choice.has(&known));
+        Some((key, choice.has(&known)))
     };
-    DeviceSelection::all(scope).for_each(node, visit).await?;
+    matches.extend(
+        DeviceSelection::all(scope)
+            .filter_map(node, with_match)
+            .await?,
+    );
     Ok(matches.into_values().filter(|is_match| *is_match).count())
 }

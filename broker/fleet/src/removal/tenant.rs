@@ -76,11 +76,11 @@ async fn erase_with_shards(
 
 /// The keys of the tenant's devices that have a state, a vehicle or a place in a job.
 async fn device_keys(node: &Node, tenant: &Tenant) -> Result<HashSet<String>, RemovalError> {
-    let mut keys = HashSet::new();
-    let mut add = |key: &str| keys.extend(has_device(tenant, key).then(|| key.to_owned()));
     // The provider may have published to a region `TENANT:…` that the tenant does not list.
     let all = DeviceSelection::all(Scope::cluster());
-    all.for_each(node, |key, _| add(&key)).await?;
+    let if_own = |key: String, _| has_device(tenant, &key).then_some(key);
+    let mut keys = HashSet::from_iter(all.filter_map(node, if_own).await?);
+    let mut add = |key: &str| keys.extend(has_device(tenant, key).then(|| key.to_owned()));
     let (vehicles, rosters) = {
         let meta = node.cluster.meta.lock();
         let rosters = meta.facts().below(facts::JOB_DEVICES).map(<[u8]>::to_vec);

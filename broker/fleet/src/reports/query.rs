@@ -54,9 +54,8 @@ impl ReportVehicles<'_> {
         scope: &Scope,
         times: &RangeInclusive<i64>,
     ) -> Result<ChosenVehicles, QueryFailure> {
-        let mut devices = Vec::new();
-        let add = |key, view| devices.push((key, view));
-        DeviceSelection::all(scope).for_each(node, add).await?;
+        let all = DeviceSelection::all(scope);
+        let devices = all.filter_map(node, |key, view| Some((key, view))).await?;
         Ok(long_work(usize::MAX, || self.choose(node, devices, times)))
     }
 

@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 use super::VisibleFences;
 use crate::device_list::DeviceSelection;
 use crate::questions::QueryFailure;
+use crate::region_moves::MoveWatch;
 
 /// Devices that an answer lists.
 const DEVICES_MAX: usize = 1_000;
@@ -48,6 +49,21 @@ pub async fn compare(
     let present = VisibleFences::read(node, scope);
     let mut fences = runtime::blocking(move || TriedFences::new(present.all.index(), change)).await;
     let selection = DeviceSelection::all(scope);
+    let mut moves = MoveWatch::begin(node);
+    loop {
+        let trial;
+        (trial, fences) = compare_all(node, &selection, fences).await?;
+        if selection.accepts_read(node, &mut moves).await? {
+            return Ok(trial);
+        }
+    }
+}
+
+async fn compare_all(
+    node: &Node,
+    selection: &DeviceSelection,
+    mut fences: TriedFences,
+) -> Result<(FenceTrial, TriedFences), QueryFailure> {
     let (mut listed, mut affected) = (Vec::new(), 0usize);
     for shard in selection.shards(node).await? {
         let mut next = Some(String::new());
@@ -69,10 +85,8 @@ pub async fn compare(
             listed.truncate(DEVICES_MAX);
         }
     }
-    Ok(FenceTrial {
-        affected,
-        devices: listed,
-    })
+    let devices = listed;
+    Ok((FenceTrial { affected, devices }, fences))
 }
 
 /// The present fences, and a change of them. A parsed fence can need five times the memory of its

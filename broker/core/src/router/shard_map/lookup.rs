@@ -186,9 +186,9 @@ impl ShardMap {
     /// its own shard.
     #[must_use]
     pub fn has_left(&self, shard: ShardIndex, region: &str, device: &str) -> bool {
-        let is_elsewhere =
-            |region: &MappedRegion| region.shard != shard && !region.sources.is_empty();
-        self.routed(region, device).is_some_and(is_elsewhere)
+        // A younger shard has taken the device over, though this node does not route there yet.
+        let is_younger = |region: &MappedRegion| region.shard > shard && !region.sources.is_empty();
+        self.routed(region, device).is_some_and(is_younger)
     }
 
     /// Whether the message that `shard` retains under `topic` was left behind in the same way.
