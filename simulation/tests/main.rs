@@ -11,6 +11,7 @@ mod isolation;
 mod jobs;
 mod leaders;
 mod lost_home;
+mod moving_reads;
 mod operators;
 mod order;
 mod outages;

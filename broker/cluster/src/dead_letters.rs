@@ -87,7 +87,6 @@ impl DeadLetterEraser {
                 devices.contains(&*eraser.tracking.device_key(region, device))
             })
         };
-        let erased = tokio::task::spawn_blocking(erase).await;
-        erased.unwrap_or_else(|error| Err(io::Error::other(error)))
+        meridian_base::runtime::blocking(erase).await
     }
 }

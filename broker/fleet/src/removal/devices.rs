@@ -3,7 +3,8 @@
 //! `state, retained messages ─► events ─► queues ─► history`, each in all shards before the next:
 //! the queues of sessions are filled from the events of any shard. Dead letters are deleted before
 //! and after that. A device may cross to another shard meanwhile, so the states are deleted once
-//! more at the end.
+//! more at the end. If a region has got its own shard meanwhile, all these steps are repeated: the
+//! move copies retained messages that the former shard can no longer change.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -27,6 +28,8 @@ use crate::vehicles;
 const ROWS_MAX: usize = 10_000;
 /// Time limit for [`catch_up_on_records`]. A change of the meta group has the same one.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for a move of a region that has begun during an erasure.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Call it before an erasure. Data that this node's replicas and sources do not have yet would not
@@ -59,19 +62,27 @@ pub async fn erase_devices(node: &Node, keys: HashSet<String>) -> Result<usize, 
     if keys.is_empty() {
         return Ok(0);
     }
-    require_settled_regions(node)?;
+    let mut regions = require_settled_regions(node)?;
     let forgotten = &Forgotten::new(node, keys, device_patterns(node));
     // Once their state is deleted, a repeated request for silent devices does not find them. So all
     // nodes must answer before, and the scrub must be certain.
     erase_dead_letters(node, forgotten).await?;
     scrub_plan::schedule(node).await?;
     erase_in_meta_group(node, &forgotten.keys).await?;
-    delete_states(node, forgotten, false).await?;
-    forgotten.clear_feeds(node).await?;
-    let erased = erase_traces(node, forgotten).await?;
-    // Sinks and the search for critical alerts may have read the events before these were erased.
-    // They look at the events again after each write, so only their earlier writes matter here.
-    catch_up_on_records(node).await?;
+    let mut erased = 0;
+    loop {
+        delete_states(node, forgotten, false).await?;
+        forgotten.clear_feeds(node).await?;
+        erased += erase_traces(node, forgotten).await?;
+        // Sinks and the search for critical alerts may have read the events before these were
+        // erased. They look at the events again after each write, so only their earlier writes
+        // matter here.
+        catch_up_on_records(node).await?;
+        if region_count(node) == regions {
+            break;
+        }
+        regions = wait_for_moves(node).await?;
+    }
     records::remove(node, &RemovedOwner::devices(&forgotten.keys)).await?;
     // A scrub may have begun meanwhile.
     scrub_plan::schedule(node).await?;
@@ -90,8 +101,28 @@ async fn catch_up_on_records(node: &Node) -> Result<(), RemovalError> {
     caught_up.await.map_err(RemovalError::of_meta)
 }
 
-pub(super) fn require_settled_regions(node: &Node) -> Result<(), RemovalError> {
-    moving_region(node).map_or(Ok(()), |region| Err(RemovalError::RegionMoving { region }))
+/// Returns the [`region_count`] from before the check.
+pub(super) fn require_settled_regions(node: &Node) -> Result<usize, RemovalError> {
+    let count = region_count(node);
+    moving_region(node).map_or(Ok(count), |region| {
+        Err(RemovalError::RegionMoving { region })
+    })
+}
+
+/// Grows with each move, because a removed region keeps its place in the list.
+fn region_count(node: &Node) -> usize {
+    let meta = node.cluster.meta.lock();
+    meta.map().map_or(0, |map| map.regions.len())
+}
+
+/// Waits until the regions are settled, and this node has their data. Returns the [`region_count`].
+async fn wait_for_moves(node: &Node) -> Result<usize, RemovalError> {
+    let attempt = || async {
+        let count = require_settled_regions(node)?;
+        catch_up(node).await.map(|()| count)
+    };
+    let settled = runtime::retry_until(runtime::now() + MOVE_TIMEOUT, RETRY_DELAY, attempt);
+    settled.await.map_err(|_| RemovalError::RegionBeganToMove)
 }
 
 /// Erases the events, the queued messages and the history. Returns the number of the events.

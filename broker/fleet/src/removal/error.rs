@@ -6,7 +6,7 @@ use meridian_core::shards::{CommandRefusal, Shard, Unanswered};
 use meridian_node::accounts::AccountChangeError;
 use meridian_queries::forget_feeds::FeedClearingError;
 use meridian_queries::questions::QueryFailure;
-use meridian_shard::{META_GROUP, log};
+use meridian_shard::{META_GROUP, Reply, log};
 
 use crate::commands::CommandListError;
 use crate::vehicles::store::VehicleChangeError;
@@ -24,6 +24,12 @@ pub enum RemovalError {
          again when `meridian region list` shows the region as settled"
     )]
     RegionMoving { region: String },
+    #[error(
+        "a region has begun to move to its own shard, so only some data were deleted: repeat the \
+         request, with the name of each device, when `meridian region list` shows all regions as \
+         settled"
+    )]
+    RegionBeganToMove,
     #[error(
         "{missed}. The dead letters there may have events of the devices, so nothing else was \
          deleted: repeat the request when all nodes answer"
@@ -87,5 +93,8 @@ pub(super) async fn propose(
         group: shard.name.clone(),
         source,
     };
-    shard.propose(command).await.map(drop).map_err(refused)
+    match shard.propose(command).await.map_err(refused)? {
+        Reply::Moved(_) => Err(RemovalError::RegionBeganToMove),
+        _ => Ok(()),
+    }
 }
