@@ -251,12 +251,20 @@ impl ShardMap {
         present.copied().collect()
     }
 
-    /// The shards that took over topics from `shard` when regions got their own shards.
+    /// The shards that have taken over topics from `shard`, directly or in several moves.
     #[must_use]
     pub fn successor_shards(&self, shard: ShardIndex) -> Vec<ShardIndex> {
-        let regions = self.regions.iter();
-        let successor_shards = regions.filter(|region| region.sources.contains(&shard));
-        successor_shards.map(|region| region.shard).collect()
+        let mut regions = Vec::from_iter(self.regions.iter().filter(|it| it.shard > shard));
+        // A shard is younger than its sources.
+        regions.sort_by_key(|region| region.shard);
+        let mut successors = Vec::new();
+        for region in regions {
+            let had_topics = |source: &ShardIndex| *source == shard || successors.contains(source);
+            if region.sources.iter().any(had_topics) {
+                successors.push(region.shard);
+            }
+        }
+        successors
     }
 
     /// Whether any region has got a shard of its own.
