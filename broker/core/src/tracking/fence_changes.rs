@@ -119,10 +119,17 @@ pub(super) async fn update(
             all
         });
     }
-    if !shard.state.lock().is_reviewing() {
+    if !shard.state.lock().is_reviewing() || awaits_devices(tracking, shard) {
         return Ok(());
     }
     review::run(shard, changed.filter(|fences| !fences.is_empty())).await
+}
+
+/// Whether a new shard has yet to import its region. The former shard reviews no device behind the
+/// seal, so the review here must come after the import.
+fn awaits_devices(tracking: &Tracking, shard: &Shard) -> bool {
+    let map = tracking.shards.map();
+    !shard.outline().is_open() && map.all().all(|routed| routed != shard.index)
 }
 
 async fn propose(
