@@ -182,6 +182,9 @@ pub struct DeviceListQuery {
     pub after: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub count: u64,
+    /// `DeviceList.departed` also has the devices whose move to another shard has ended.
+    #[prost(bool, tag = "4")]
+    pub with_all_departed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeviceList {
@@ -190,6 +193,9 @@ pub struct DeviceList {
     /// The key after which the list continues. Not set at its end.
     #[prost(string, optional, tag = "2")]
     pub more_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// The keys in this part of the list whose devices are on their way to another shard.
+    #[prost(string, repeated, tag = "3")]
+    pub departed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlaceE7 {

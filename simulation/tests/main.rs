@@ -11,7 +11,7 @@ mod isolation;
 mod jobs;
 mod leaders;
 mod lost_home;
-mod moving_reads;
+mod moving_devices;
 mod operators;
 mod order;
 mod outages;

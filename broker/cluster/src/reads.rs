@@ -33,7 +33,7 @@ pub struct ReplicaPosition {
     /// How often the device had changed its shard when it was in this one; `None` if this shard
     /// does not know it.
     pub moves: Option<u64>,
-    /// Whether the device has moved to another shard since.
+    /// Whether the device has moved to another shard since, alone or with its region.
     pub is_elsewhere: bool,
 }
 
@@ -72,7 +72,10 @@ async fn read_position_here(shard: &Shard, device: &str) -> Result<ReplicaPositi
         located: state.positions().get(device),
         applied_index,
         moves: residence.moves(),
-        is_elsewhere: matches!(residence, Residence::Released { .. }),
+        is_elsewhere: matches!(
+            residence,
+            Residence::Released { .. } | Residence::Aside { .. }
+        ),
     })
 }
 

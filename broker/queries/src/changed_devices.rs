@@ -93,7 +93,7 @@ impl ChangedDevices {
 async fn settled_state(node: &Node, key: &str) -> Result<Option<DeviceView>, QueryFailure> {
     let keys = [key.to_owned()];
     let states = DeviceStates::read_available(node, Scope::cluster(), &keys).await?;
-    let state = states.view(key);
+    let state = states.view(key).filter(|_| !states.is_between_shards(key));
     if state.is_some() || !states.is_known(key) || states.require(key).is_err() {
         return Ok(state);
     }

@@ -1,16 +1,24 @@
 //! Lists the devices that meet some conditions, in the order of their keys.
 //!
 //! `questions ─► **device list** ─► handlers, reports, trials`. Each shard applies the conditions.
+//!
+//! The shards answer at different moments, so a device that crosses between two of them may be in
+//! both answers or in none. Its former shard names it as departed, and it is then read by its key.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashSet};
 
 use meridian_auth::{Scope, VisibleRegions};
+use meridian_base::runtime;
 use meridian_core::shards::Shard;
 use meridian_core::vehicles::FleetDescriptions;
-use meridian_geo_engine::{DeviceView, device_name};
+use meridian_geo_engine::{DeviceView, KeySelection, Residence, device_name};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1;
+use meridian_shard::ShardState;
 use meridian_shard::vehicles::Vehicle;
 
-use crate::device_states::{shown_device, view_of};
+use crate::device_states::{DeviceStates, shown_device, view_of};
 use crate::gaps::{self, readable_shards};
 use crate::questions::{
     ANSWER_DEVICES_MAX, AnswerError, QueryFailure, ShardQuery, ask, caller_regions, count_of,
@@ -78,13 +86,39 @@ impl DeviceSelection {
         after: &str,
         count: usize,
     ) -> Result<KeyedDevices, QueryFailure> {
-        let mut found = Vec::new();
+        let (mut found, mut departed) = (KeyedDevices::new(), BTreeSet::new());
         let of_shard = |shard| first_in(node, shard, self.query(after.to_owned(), count));
-        for (_, devices) in self.within_regions(read_all(node, of_shard)).await? {
-            found.extend(devices);
+        for (_, list) in self.within_regions(read_all(node, of_shard)).await? {
+            found.extend(list.devices.into_iter().filter_map(view_of));
+            departed.extend(list.departed);
         }
-        found.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(found.into_iter().take(count).filter_map(view_of).collect())
+        found.iter().for_each(|(key, _)| _ = departed.remove(key));
+        found.extend(self.by_keys(node, departed).await?);
+        found.sort_by(|(a, of_a), (b, of_b)| {
+            (a, Reverse(of_a.last.ts_ms)).cmp(&(b, Reverse(of_b.last.ts_ms)))
+        });
+        found.dedup_by(|a, b| a.0 == b.0);
+        found.truncate(count);
+        Ok(found)
+    }
+
+    /// The selected ones among the devices with these keys.
+    async fn by_keys(
+        &self,
+        node: &Node,
+        keys: BTreeSet<String>,
+    ) -> Result<KeyedDevices, QueryFailure> {
+        let keys = Vec::from_iter(keys);
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        // The list has left out or refused the missing shards already.
+        let states = Box::pin(DeviceStates::read_available(node, Scope::cluster(), &keys)).await?;
+        let with_state = |key: String| {
+            let state = states.view(&key)?;
+            (self.has(node.vehicles(), device_name(&key), &state)).then_some((key, state))
+        };
+        Ok(keys.into_iter().filter_map(with_state).collect())
     }
 
     /// Runs `reads`, which need only the shards of the selected regions.
@@ -96,54 +130,17 @@ impl DeviceSelection {
         gaps::within(&regions, self.0.region.as_deref(), reads)
     }
 
-    /// The shards to ask.
-    pub(crate) async fn shards<'a>(&self, node: &'a Node) -> Result<Vec<&'a Shard>, QueryFailure> {
-        self.within_regions(async { readable_shards(node) }).await
-    }
-
-    /// See [`MoveWatch::accepts_read`].
-    pub(crate) async fn accepts_read(
-        &self,
-        node: &Node,
-        moves: &mut MoveWatch,
-    ) -> Result<bool, QueryFailure> {
-        self.within_regions(moves.accepts_read(node)).await
-    }
-
-    /// Some devices of one shard after the key `after`, and the key after which more may follow.
-    pub(crate) async fn part(
-        &self,
-        node: &Node,
-        shard: &Shard,
-        after: String,
-    ) -> Result<(KeyedDevices, Option<String>), QueryFailure> {
-        let list = ask(node, shard, &self.query(after, ANSWER_DEVICES_MAX)).await?;
-        let devices = list.devices.into_iter().filter_map(view_of).collect();
-        Ok((devices, list.more_after))
-    }
-
-    /// The values that `pick` takes from the key and the state of each device, one shard after the
-    /// other.
+    /// The values that `pick` takes from the key and the state of each device, in any order.
     pub async fn filter_map<T>(
         &self,
         node: &Node,
         pick: impl Fn(String, DeviceView) -> Option<T>,
     ) -> Result<Vec<T>, QueryFailure> {
-        let mut moves = MoveWatch::begin(node);
-        loop {
-            let mut picked = Vec::new();
-            for shard in self.shards(node).await? {
-                let mut next = Some(String::new());
-                while let Some(after) = next {
-                    let devices;
-                    (devices, next) = self.part(node, shard, after).await?;
-                    picked.extend(devices.into_iter().filter_map(|(key, it)| pick(key, it)));
-                }
-            }
-            if self.accepts_read(node, &mut moves).await? {
-                return Ok(picked);
-            }
+        let (mut scan, mut picked) = (DeviceScan::new(self, node), Vec::new());
+        while let Some(devices) = scan.next().await? {
+            picked.extend(devices.into_iter().filter_map(|(key, it)| pick(key, it)));
         }
+        Ok(picked)
     }
 
     fn query(&self, after: String, count: usize) -> v1::DeviceListQuery {
@@ -151,7 +148,77 @@ impl DeviceSelection {
             conditions: Some(self.0.clone()),
             after,
             count: count as u64,
+            with_all_departed: false,
         }
+    }
+}
+
+/// Reads all devices of a selection in parts, one shard after the other. Each device comes once.
+pub(crate) struct DeviceScan<'a> {
+    selection: &'a DeviceSelection,
+    node: &'a Node,
+    moves: MoveWatch,
+    /// The shards that are left, the next one last; `None` before a pass through all shards.
+    unread: Option<Vec<&'a Shard>>,
+    /// The key after which the next shard goes on.
+    after: String,
+    seen: HashSet<String>,
+    departed: BTreeSet<String>,
+}
+
+impl<'a> DeviceScan<'a> {
+    pub(crate) fn new(selection: &'a DeviceSelection, node: &'a Node) -> Self {
+        DeviceScan {
+            selection,
+            node,
+            moves: MoveWatch::begin(node),
+            unread: None,
+            after: String::new(),
+            seen: HashSet::new(),
+            departed: BTreeSet::new(),
+        }
+    }
+
+    /// The next part, which may be empty; `None` at the end.
+    #[runtime::boxed_future]
+    pub(crate) async fn next(&mut self) -> Result<Option<KeyedDevices>, QueryFailure> {
+        let (selection, node) = (self.selection, self.node);
+        if self.unread.is_none() {
+            let mut shards = (selection.within_regions(async { readable_shards(node) })).await?;
+            shards.reverse();
+            self.unread = Some(shards);
+        }
+        let unread = self.unread.get_or_insert_default();
+        let mut devices = if let Some(shard) = unread.last() {
+            let query = v1::DeviceListQuery {
+                with_all_departed: true,
+                ..selection.query(std::mem::take(&mut self.after), ANSWER_DEVICES_MAX)
+            };
+            let list = ask(node, shard, &query).await?;
+            match list.more_after {
+                Some(key) => self.after = key,
+                None => _ = unread.pop(),
+            }
+            self.departed.extend(list.departed);
+            if unread.is_empty() {
+                let is_whole = selection.within_regions(self.moves.accepts_read(node));
+                // A further pass adds the devices of a region that has moved.
+                if !is_whole.await? {
+                    self.unread = None;
+                }
+            }
+            Vec::from_iter(list.devices.into_iter().filter_map(view_of))
+        } else {
+            self.departed.retain(|key| !self.seen.contains(key));
+            if self.departed.is_empty() {
+                return Ok(None);
+            }
+            let keys = std::iter::from_fn(|| self.departed.pop_first());
+            let keys = keys.take(ANSWER_DEVICES_MAX).collect();
+            selection.by_keys(node, keys).await?
+        };
+        devices.retain(|(key, _)| self.seen.insert(key.clone()));
+        Ok(Some(devices))
     }
 }
 
@@ -159,12 +226,13 @@ async fn first_in(
     node: &Node,
     shard: &Shard,
     mut query: v1::DeviceListQuery,
-) -> Result<Vec<v1::ShownDevice>, QueryFailure> {
-    let mut found = Vec::new();
+) -> Result<v1::DeviceList, QueryFailure> {
+    let mut found = v1::DeviceList::default();
     loop {
         let list = ask(node, shard, &query).await?;
         query.count = query.count.saturating_sub(list.devices.len() as u64);
-        found.extend(list.devices);
+        found.devices.extend(list.devices);
+        found.departed.extend(list.departed);
         match list.more_after {
             Some(key) if query.count > 0 => query.after = key,
             _ => return Ok(found),
@@ -188,12 +256,16 @@ impl ShardQuery for v1::DeviceListQuery {
             // Lets other tasks run between the parts of a large shard.
             tokio::task::yield_now().await;
             let state = shard.replica().ok_or(AnswerError::NoReplica)?;
-            let after = list.more_after.as_deref().unwrap_or(&self.after);
-            let keys = Vec::from_iter(state.positions().keys_among(&own, after).take(CHUNK));
+            let after = list.more_after.take().unwrap_or_else(|| self.after.clone());
+            let keys = next_keys(&state, &own, &after, self.with_all_departed);
             for key in &keys {
                 let is_met =
                     |one: &DeviceView| meets(conditions, node.vehicles(), device_name(key), one);
-                if let Some(device) = state.device(key).filter(is_met) {
+                if let Residence::Released { region, state, .. } = state.residence(key) {
+                    // The caller may see the region of a copy that is left.
+                    let may_see = state.is_some() || sees(conditions.regions.as_ref(), region);
+                    list.departed.extend(may_see.then(|| key.to_string()));
+                } else if let Some(device) = state.device(key).filter(is_met) {
                     list.devices.push(shown_device(key, device));
                     if list.devices.len() >= count {
                         list.more_after = Some(key.to_string());
@@ -208,6 +280,24 @@ impl ShardQuery for v1::DeviceListQuery {
         }
         Ok(list)
     }
+}
+
+/// The next [`CHUNK`] keys after `after`. A departed device has a position until its move has ended.
+fn next_keys<'a>(
+    state: &'a ShardState,
+    own: &'a KeySelection,
+    after: &'a str,
+    with_all_departed: bool,
+) -> Vec<&'a str> {
+    let with_position = state.positions().keys_among(own, after);
+    let mut keys = Vec::from_iter(with_position.take(CHUNK).map(|key| &**key));
+    if with_all_departed {
+        keys.extend(state.released_among(own, after).take(CHUNK));
+        keys.sort();
+        keys.dedup();
+        keys.truncate(CHUNK);
+    }
+    keys
 }
 
 fn meets(

@@ -74,19 +74,29 @@ impl DeviceStates {
         let mut moves = MoveWatch::begin(node);
         loop {
             let mut states = Self::read_once(node, scope, keys).await?;
-            let mut unseen = Vec::from_iter(keys.iter().filter(|key| !states.has_state(key)));
-            let is_aside = unseen.iter().any(|key| states.is_aside(key));
+            let unseen = Vec::from_iter(keys.iter().filter(|key| !states.has_state(key)));
+            let aside = Vec::from_iter(unseen.iter().copied().filter(|key| states.is_aside(key)));
+            let rule = node.cluster.agreed.device_keys();
+            let may_have = |shard: &Shard, key: &str| {
+                (node.shards.map()).may_have_device(shard.index, rule, key)
+            };
             // A former shard has an entry of each device that a move still holds up.
             let needs = |node: &Node, shard: &Shard| {
-                is_aside || !unseen.is_empty() && is_routed(node, shard)
+                let keys = if is_routed(node, shard) {
+                    &unseen
+                } else {
+                    &aside
+                };
+                keys.iter().any(|key| may_have(shard, key))
             };
             match moves.effect(node, &needs).await {
                 MoveEffect::None => {}
                 MoveEffect::Outdated => continue,
                 MoveEffect::Lacks(shards) => {
-                    unseen.retain(|key| states.is_aside(key));
-                    let with_shard = |key: &String| (key.clone(), shards[0].name.clone());
-                    states.uncertain.extend(unseen.into_iter().map(with_shard));
+                    states.uncertain.extend(aside.into_iter().filter_map(|key| {
+                        let shard = shards.iter().find(|shard| may_have(shard, key))?;
+                        Some((key.clone(), shard.name.clone()))
+                    }));
                 }
             }
             return Ok(states);
@@ -97,9 +107,7 @@ impl DeviceStates {
         (self.entries(key).iter()).any(|(_, entry)| entry.state.is_some())
     }
 
-    /// Whether a shard has set a device aside, because its region gets another shard.
     fn is_aside(&self, key: &str) -> bool {
-        let is_aside = |entry: &Entry| entry.state.is_none() && entry.departure.is_none();
         self.entries(key).iter().any(|(_, entry)| is_aside(entry))
     }
 
@@ -160,10 +168,11 @@ impl DeviceStates {
     }
 
     fn view_anywhere(&self, key: &str) -> Option<DeviceView> {
-        let states = self.entries(key).iter();
-        let states = states.filter_map(|(_, entry)| entry.state.as_ref());
+        let entries = self.entries(key).iter().map(|(_, entry)| entry);
+        let states = entries.filter_map(|entry| Some((entry.state.as_ref()?, entry.moves)));
         // After an upgrade from an earlier release, several shards may have the device.
-        let newest = states.max_by_key(|state| time_of(state.last.as_ref()))?;
+        let (newest, _) =
+            states.max_by_key(|(state, moves)| (time_of(state.last.as_ref()), *moves))?;
         view_of(newest.clone()).map(|(_, view)| view)
     }
 
@@ -189,8 +198,9 @@ impl DeviceStates {
             .any(|(of, entry)| *of == shard && entry.moves.is_some() && entry.departure.is_none())
     }
 
-    /// Whether a shard has released a device, and no other one has taken it over.
-    pub(crate) fn is_between_shards(&self, key: &str) -> bool {
+    /// Whether a shard has released a device, and no other one has taken it over. Its
+    /// [`view`](Self::view) is then that of the region which it is leaving.
+    pub fn is_between_shards(&self, key: &str) -> bool {
         let places = self.entries(key).iter().map(|(_, entry)| entry);
         let places = places.filter(|entry| entry.state.is_some() || entry.departure.is_some());
         let newest = places.max_by_key(|entry| (entry.moves, entry.departure.is_some()));
@@ -241,6 +251,11 @@ pub(crate) async fn ask_for_devices<'a>(
     Err(unanswered(&"devices change their shards during each read"))
 }
 
+/// Whether a shard has set the device aside, because its region has got another shard.
+fn is_aside(entry: &Entry) -> bool {
+    entry.state.is_none() && entry.departure.is_none()
+}
+
 /// The devices that are in no answer, each with one of the `missing` shards that can have it.
 fn unfound_devices(
     node: &Node,
@@ -252,6 +267,7 @@ fn unfound_devices(
         return HashMap::new();
     }
     let entries = answers.iter().flat_map(|(_, answer)| &answer.devices);
+    let entries = entries.filter(|entry| !is_aside(entry));
     let found: BTreeSet<&String> = entries.map(|entry| &entry.key).collect();
     let (map, rule) = (node.shards.map(), node.cluster.agreed.device_keys());
     let with_shard = |key: &String| {
@@ -325,7 +341,7 @@ fn entries_in(state: &ShardState, keys: &[String]) -> Vec<Entry> {
         let (moves, position) = (state.residence(key).moves(), state.positions().get(key));
         (moves.is_some() || position.is_some()).then(|| Entry {
             key: key.clone(),
-            state: state.device(key).map(|view| shown_device(key, view)),
+            state: state.last_view(key).map(|view| shown_device(key, view)),
             position: position.map(shown_position),
             moves,
             departure: departure(state, key),
@@ -428,7 +444,7 @@ mod tests {
         assert_eq!(applied.replies, [Reply::Done]);
         let mut states = DeviceStates::default();
         states.add(ShardIndex(0), entries_in(shard, &["bus".to_owned()]));
-        assert_eq!(states.view("bus"), shard.device("bus"));
+        assert_eq!(states.view("bus"), shard.last_view("bus"));
         assert_eq!(states.position("bus"), shard.positions().get("bus"));
         states
     }

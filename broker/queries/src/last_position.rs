@@ -12,6 +12,7 @@ use meridian_proto::cluster::v1;
 
 use crate::device_states::{ask_for_devices, located_of};
 use crate::questions::QueryFailure;
+use crate::region_moves::{MoveEffect, MoveWatch};
 
 /// How often the shards are asked for a device that is just moving between shards, and the pause
 /// between the attempts.
@@ -93,7 +94,7 @@ pub async fn linearizable(
     scope: &Scope,
     key: &str,
 ) -> Result<Option<SourcedPosition>, UnconfirmedPosition> {
-    let mut attempts = 0..READS_MAX;
+    let (mut attempts, mut moves) = (0..READS_MAX, MoveWatch::begin(node));
     loop {
         // Only all shards together know which one the device was in last.
         let (down, live): (Vec<&Shard>, Vec<&Shard>) =
@@ -116,6 +117,17 @@ pub async fn linearizable(
         if !is_found && let Some(shard) = down.into_iter().find(may_have) {
             let reason = format!("the shard {} is down", shard.name);
             return Err(UnconfirmedPosition { reason });
+        }
+        if is_missed {
+            let needs = |_: &Node, shard: &Shard| may_have(&shard);
+            match moves.effect(node, &needs).await {
+                MoveEffect::None => {}
+                MoveEffect::Outdated => continue,
+                MoveEffect::Lacks(_) => {
+                    let reason = "a region is moving to its own shard".to_owned();
+                    return Err(UnconfirmedPosition { reason });
+                }
+            }
         }
         if is_missed && attempts.next().is_some() {
             runtime::sleep(RETRY_DELAY).await;

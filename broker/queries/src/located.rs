@@ -26,6 +26,8 @@ use crate::selected_keys::keys_of_caller;
 const VISITS_MAX: usize = 5000;
 /// So many times for one answer.
 const PARTS_MAX: usize = 10;
+/// How often a search is repeated for devices that have just changed their shard.
+const REPEATS_MAX: usize = 2;
 
 /// Finds the device that is nearest to a place.
 pub type FindNearest<'a> = &'a dyn Fn(Coordinate) -> Option<Located>;
@@ -80,11 +82,11 @@ pub async fn nearest(
         after_key: after.map(|(_, key)| key.to_owned()).unwrap_or_default(),
         after_distance_m: after.map(|(distance_m, _)| distance_m),
     };
-    let mut positions = Vec::new();
-    for (_, answer) in ask_all(node, &query).await? {
-        positions.extend(answer.positions);
-    }
-    let mut found = without_moved(node, positions).await?;
+    let search = || async {
+        let answers = ask_all(node, &query).await?.into_iter();
+        Ok(answers.flat_map(|(_, answer)| answer.positions).collect())
+    };
+    let mut found = present_positions(node, search).await?;
     sort_by_distance(&mut found);
     found.truncate(count);
     Ok(found)
@@ -207,11 +209,11 @@ pub async fn in_area(
     part: AreaPart<'_>,
 ) -> Result<Vec<Located>, QueryFailure> {
     let query = area_query(scope, area, part);
-    let mut positions = Vec::new();
-    for (_, found) in read_all(node, |shard| in_area_of(node, shard, query.clone())).await? {
-        positions.extend(found);
-    }
-    let mut found = without_moved(node, positions).await?;
+    let search = || async {
+        let answers = read_all(node, |shard| in_area_of(node, shard, query.clone())).await?;
+        Ok(answers.into_iter().flat_map(|(_, found)| found).collect())
+    };
+    let mut found = present_positions(node, search).await?;
     found.truncate(count_of(query.count));
     Ok(found)
 }
@@ -233,12 +235,32 @@ async fn in_area_of(
     }
 }
 
-/// Removes the positions that devices have left behind after a move to another shard. Sorts the
-/// others by key.
+/// The results of `search` in all shards, with one position for each device, sorted by key.
+///
+/// A shard may have answered just before it took over a device. So the search is repeated if a
+/// device is found only in a shard that it has left.
+async fn present_positions<F: Future<Output = Result<Vec<v1::ShownPosition>, QueryFailure>>>(
+    node: &Node,
+    search: impl Fn() -> F,
+) -> Result<Vec<Located>, QueryFailure> {
+    let (mut repeats, mut searched_again) = (0..REPEATS_MAX, BTreeSet::new());
+    loop {
+        let (found, left) = without_moved(node, search().await?).await?;
+        let is_lost = |key: &String| found.binary_search_by(|it| it.device.cmp(key)).is_err();
+        let before = searched_again.len();
+        searched_again.extend(left.into_iter().filter(is_lost));
+        if searched_again.len() == before || repeats.next().is_none() {
+            return Ok(found);
+        }
+    }
+}
+
+/// Removes the positions that devices have left behind after a move to another shard. Returns the
+/// others, sorted by key, and the keys of these devices.
 async fn without_moved(
     node: &Node,
     positions: Vec<v1::ShownPosition>,
-) -> Result<Vec<Located>, QueryFailure> {
+) -> Result<(Vec<Located>, Vec<String>), QueryFailure> {
     let mut leaving: BTreeMap<String, v1::DevicesByKeyQuery> = BTreeMap::new();
     for position in &positions {
         if let Some(departure) = &position.departure {
@@ -260,12 +282,15 @@ async fn without_moved(
             there.copied().flatten() <= Some(departure.moves)
         })
     };
-    let present = positions.into_iter().filter(is_present);
-    let mut found = Vec::from_iter(present.filter_map(located_of));
+    let (present, left): (Vec<_>, Vec<_>) = positions.into_iter().partition(is_present);
+    let mut found = Vec::from_iter(present.into_iter().filter_map(located_of));
     // The node that answers for the former shard of a region may not route to the new one yet.
     found.sort_by(|a, b| (&a.device, b.fix.ts_ms).cmp(&(&b.device, a.fix.ts_ms)));
     found.dedup_by(|a, b| a.device == b.device);
-    Ok(found)
+    Ok((
+        found,
+        left.into_iter().map(|position| position.key).collect(),
+    ))
 }
 
 fn place_in_query(at: Coordinate) -> v1::PlaceE7 {

@@ -32,7 +32,7 @@ pub(crate) enum MoveEffect<'a> {
     None,
     /// They have ended, and the read must be repeated.
     Outdated,
-    /// The read lacks the devices that are on their way to these shards.
+    /// The read lacks the devices that are on their way to or from these shards.
     Lacks(Vec<&'a Shard>),
 }
 
@@ -68,6 +68,14 @@ impl MoveWatch {
         needs: &(dyn Fn(&Node, &Shard) -> bool + Sync),
     ) -> MoveEffect<'a> {
         let mut moving = Vec::new();
+        let deadline = self.deadline.unwrap_or(runtime::now() + MOVE_TIMEOUT);
+        let early = || {
+            let shards = node.shards.iter();
+            shards.filter(|shard| is_ahead_of_map(node, shard) && needs(node, shard))
+        };
+        if !runtime::poll_until(deadline, POLL_INTERVAL, || early().next().is_none()).await {
+            return MoveEffect::Lacks(early().collect());
+        }
         for shard in node.shards.iter() {
             let is_new = shard.index.at() >= self.known || self.unrouted.contains(&shard.index);
             if is_new && needs(node, shard) && has_begun(node, shard).await {
@@ -77,7 +85,6 @@ impl MoveWatch {
         if moving.is_empty() {
             return MoveEffect::None;
         }
-        let deadline = *self.deadline.get_or_insert(runtime::now() + MOVE_TIMEOUT);
         let is_awaited = |shard: &&Shard| !is_routed(node, shard) && !shard.is_down();
         runtime::poll_until(deadline, POLL_INTERVAL, || !moving.iter().any(is_awaited)).await;
         if !moving.iter().any(|shard| is_routed(node, shard)) {
@@ -95,6 +102,13 @@ impl MoveWatch {
 pub(crate) fn is_routed(node: &Node, shard: &Shard) -> bool {
     let map = node.shards.map();
     shard.index.at() < map.names().len() && map.unrouted().all(|index| index != shard.index)
+}
+
+/// Whether `shard` has sealed a region whose shard this node has not opened yet. A node that was
+/// away may apply the logs in this order.
+fn is_ahead_of_map(node: &Node, shard: &Shard) -> bool {
+    let sealed = shard.outline().last_sealed_region();
+    sealed.is_some_and(|region| node.shards.map().place_of(&region).is_none())
 }
 
 /// Whether a former shard may have sealed the region of `shard`. Until then, it has all of it.

@@ -4,9 +4,12 @@
 //! changes of shard. A repeated or late step has an old count and changes nothing, so any node can
 //! repeat each step.
 
+use std::ops::Bound;
+
 use super::{GeoEngine, Suppressed, Tracked};
 use crate::bytes::{ByteReader, ByteWriter};
 use crate::device::{StateError, TrackedDevice, VERSION_RELEASED};
+use crate::key_selection::KeySelection;
 
 /// A device that another shard has taken over or is about to take over.
 #[derive(Debug, Clone, PartialEq)]
@@ -267,6 +270,13 @@ impl GeoEngine {
     /// The devices that were released here and not yet confirmed by their new shard, sorted.
     pub fn leaving_devices(&self) -> impl Iterator<Item = &str> {
         self.leaving.iter().map(|device| &**device)
+    }
+
+    /// The selected keys after `after` of all devices that have left this shard, sorted.
+    pub fn released_among(&self, keys: &KeySelection, after: &str) -> impl Iterator<Item = &str> {
+        let entries_from =
+            |from: Bound<&str>| self.released.range::<str, _>((from, Bound::Unbounded));
+        keys.walk(after, entries_from).map(|(device, _)| &**device)
     }
 
     /// Panics if the list of the leaving devices disagrees with the records of the releases.

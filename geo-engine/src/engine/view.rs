@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use super::GeoEngine;
+use super::handover::Residence;
+use crate::device::TrackedDevice;
 use crate::fix::Fix;
 use crate::presence::PresenceStatus;
 
@@ -27,14 +29,10 @@ pub struct DeviceView {
     pub fences: Vec<Arc<str>>,
 }
 
-impl GeoEngine {
-    /// The state of a device; `None` if another shard has it.
-    #[must_use]
-    pub fn view(&self, device: &str) -> Option<DeviceView> {
-        let tracked = self.devices.get(device).filter(|known| !known.is_aside)?;
-        let device = &tracked.device;
+impl DeviceView {
+    fn of(device: &TrackedDevice) -> Self {
         let inside = device.visits.iter().filter(|visit| visit.inside);
-        Some(DeviceView {
+        DeviceView {
             region: device.region.to_string(),
             last: device.last.clone(),
             presence: device.presence.status(),
@@ -43,6 +41,27 @@ impl GeoEngine {
             since_ms: device.stop.anchor.ts_ms,
             odometer_m: device.odometer_m,
             fences: inside.map(|visit| Arc::clone(&visit.fence)).collect(),
-        })
+        }
+    }
+}
+
+impl GeoEngine {
+    /// The state of a device; `None` if another shard has it.
+    #[must_use]
+    pub fn view(&self, device: &str) -> Option<DeviceView> {
+        let tracked = self.devices.get(device).filter(|known| !known.is_aside)?;
+        Some(DeviceView::of(&tracked.device))
+    }
+
+    /// Like [`GeoEngine::view`], but a released device has the state of its release until that copy
+    /// is deleted. The new shard may have a newer one.
+    #[must_use]
+    pub fn last_view(&self, device: &str) -> Option<DeviceView> {
+        match self.residence(device) {
+            Residence::Released { state, .. } => {
+                Some(DeviceView::of(&TrackedDevice::from_bytes(state?).ok()?))
+            }
+            _ => self.view(device),
+        }
     }
 }

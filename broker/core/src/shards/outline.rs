@@ -87,6 +87,12 @@ impl ShardOutline<'_> {
         self.0.closed_at()
     }
 
+    /// The region that has left this shard last.
+    #[must_use]
+    pub fn last_sealed_region(&self) -> Option<String> {
+        Some(self.0.last_seal()?.region.clone())
+    }
+
     /// See [`ShardState::sealed_at`].
     #[must_use]
     pub fn sealed_at(&self, region: &str) -> Option<Offset> {

@@ -60,7 +60,7 @@ pub(super) fn region(
     states: &DeviceStates,
 ) -> Option<String> {
     let region = states.view(device)?.region;
-    job.reaches(node, &region).then_some(region)
+    (job.reaches(node, &region) && !states.is_between_shards(device)).then_some(region)
 }
 
 /// The command for the device with this key, unless the job has expired.

@@ -15,9 +15,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::VisibleFences;
-use crate::device_list::DeviceSelection;
+use crate::device_list::{DeviceScan, DeviceSelection};
 use crate::questions::QueryFailure;
-use crate::region_moves::MoveWatch;
 
 /// Devices that an answer lists.
 const DEVICES_MAX: usize = 1_000;
@@ -49,44 +48,26 @@ pub async fn compare(
     let present = VisibleFences::read(node, scope);
     let mut fences = runtime::blocking(move || TriedFences::new(present.all.index(), change)).await;
     let selection = DeviceSelection::all(scope);
-    let mut moves = MoveWatch::begin(node);
-    loop {
-        let trial;
-        (trial, fences) = compare_all(node, &selection, fences).await?;
-        if selection.accepts_read(node, &mut moves).await? {
-            return Ok(trial);
-        }
-    }
-}
-
-async fn compare_all(
-    node: &Node,
-    selection: &DeviceSelection,
-    mut fences: TriedFences,
-) -> Result<(FenceTrial, TriedFences), QueryFailure> {
+    let mut scan = DeviceScan::new(&selection, node);
     let (mut listed, mut affected) = (Vec::new(), 0usize);
-    for shard in selection.shards(node).await? {
-        let mut next = Some(String::new());
-        while let Some(after) = next {
-            let part = selection.part(node, shard, after);
-            let devices;
-            (devices, next) = part.await?;
-            let compare = move || {
-                let put = fences.put_around(devices.iter().map(|(_, device)| device.last.at));
-                let found = devices
-                    .iter()
-                    .filter_map(|(key, device)| fences.change_of(key, device, &put));
-                (Vec::from_iter(found), fences)
-            };
-            let found;
-            (found, fences) = runtime::blocking(compare).await;
-            affected += found.len();
-            listed.extend(found);
-            listed.truncate(DEVICES_MAX);
-        }
+    while let Some(devices) = scan.next().await? {
+        let compare = move || {
+            let put = fences.put_around(devices.iter().map(|(_, device)| device.last.at));
+            let found = devices
+                .iter()
+                .filter_map(|(key, device)| fences.change_of(key, device, &put));
+            (Vec::from_iter(found), fences)
+        };
+        let found;
+        (found, fences) = runtime::blocking(compare).await;
+        affected += found.len();
+        listed.extend(found);
+        listed.truncate(DEVICES_MAX);
     }
-    let devices = listed;
-    Ok((FenceTrial { affected, devices }, fences))
+    Ok(FenceTrial {
+        affected,
+        devices: listed,
+    })
 }
 
 /// The present fences, and a change of them. A parsed fence can need five times the memory of its

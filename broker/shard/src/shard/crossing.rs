@@ -5,7 +5,7 @@
 //! out of date. Within one shard, only the device's region changes. The retained position moves
 //! with the device.
 
-use meridian_geo_engine::{HandoverTarget, Residence};
+use meridian_geo_engine::{DeviceView, HandoverTarget, KeySelection, Residence};
 use meridian_proto::v1;
 
 use super::fixes::delete_pages;
@@ -30,6 +30,19 @@ impl ShardState {
     pub fn leaving_devices(&self) -> impl Iterator<Item = &str> {
         self.expect_replica();
         self.engine.leaving_devices()
+    }
+
+    /// See [`meridian_geo_engine::GeoEngine::released_among`].
+    pub fn released_among(&self, keys: &KeySelection, after: &str) -> impl Iterator<Item = &str> {
+        self.expect_replica();
+        self.engine.released_among(keys, after)
+    }
+
+    /// See [`meridian_geo_engine::GeoEngine::last_view`].
+    #[must_use]
+    pub fn last_view(&self, device: &str) -> Option<DeviceView> {
+        self.expect_replica();
+        self.engine.last_view(device)
     }
 
     /// The key and the region of some device whose region passes `is_meant`. Looks at all devices.
