@@ -283,6 +283,10 @@ fn the_hours_of_a_fence_end_the_visit_of_a_silent_device() {
     let alerts = wait_until(&mut engine, 4 * HOUR_S);
     let exit = "2800 geofenceExit schedule_ended".to_owned();
     assert!(alerts.contains(&exit), "{alerts:?}");
+    // The last position is within the hours, but a review must not begin the visit again.
+    assert!(!engine.needs_review("d"));
+    engine.review("d");
+    assert!(engine.view("d").expect("known").fences.is_empty());
 }
 
 /// Otherwise a replica that was restored meanwhile would raise the alert earlier than the others.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::GeoEngine;
 use crate::alert::{AlertFacts, AlertKind};
+use crate::device::TrackedDevice;
 use crate::fence::Fence;
 use crate::fence_index::EVENT_WORK;
 use crate::fix::Fix;
@@ -37,7 +38,7 @@ impl GeoEngine {
         let inside = self
             .fences
             .containing_where(subject.region, state.last.at, |fence| {
-                is_at(fence, subject, &state.last)
+                is_at(fence, subject, &state.last) && !has_closed(fence, state)
             });
         let is_visited = |id: &Arc<str>| {
             state
@@ -85,6 +86,7 @@ impl GeoEngine {
             fences,
             fence_change,
             devices,
+            infers_unseen,
             ..
         } = self;
         let Some(tracked) = devices.get_mut(device).filter(|known| !known.is_aside) else {
@@ -111,8 +113,9 @@ impl GeoEngine {
             is_out
         };
         let _left: Vec<Visit> = state.visits.extract_if(.., has_left).collect();
-        let inside =
-            fences.containing_where(subject.region, last.at, |fence| is_at(fence, subject, last));
+        let inside = fences.containing_where(subject.region, last.at, |fence| {
+            is_at(fence, subject, last) && !(*infers_unseen && has_closed(fence, state))
+        });
         for fence in inside.fences {
             let place = state
                 .visits
@@ -136,6 +139,11 @@ impl GeoEngine {
 /// Whether a fence applies to a device with this last fix, and can be judged by it.
 fn is_at(fence: &Fence, subject: VisitDevice<'_>, last: &Fix) -> bool {
     subject.is_concern_of(fence) && fence.is_judged_by(last)
+}
+
+/// Whether the silence of a device has been judged up to a time outside the hours of a fence.
+fn has_closed(fence: &Fence, device: &TrackedDevice) -> bool {
+    !fence.is_active(device.pace.judged_ms.max(device.last.ts_ms))
 }
 
 /// Whether the last fix proves that a device is outside. It does not if it is too inaccurate for
