@@ -1091,7 +1091,7 @@ impl DeviceTraceKind {
 pub struct Request {
     #[prost(
         oneof = "request::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 30, 31, 32, 33, 34, 50, 51, 52, 53, 54, 40, 41, 60, 61, 62, 70, 85, 80, 82, 83, 90"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 30, 31, 32, 33, 34, 50, 51, 52, 53, 54, 40, 41, 60, 61, 62, 70, 85, 80, 82, 83, 86, 90"
     )]
     pub body: ::core::option::Option<request::Body>,
 }
@@ -1182,6 +1182,9 @@ pub mod request {
         JoinLight(super::Join),
         #[prost(message, tag = "83")]
         ReleaseReplica(super::ReleaseReplica),
+        /// Asks the leader of the named shard to log the fixes that the movement filter has held back.
+        #[prost(string, tag = "86")]
+        StoreSuppressed(::prost::alloc::string::String),
         #[prost(message, tag = "90")]
         RecoverShard(super::RecoverShard),
     }

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use meridian_base::audit;
 use meridian_base::runtime;
 use meridian_core::call::{
-    AuditCall, Call as _, DrainCall, ExplainCall, ReadIndexCall, VersionCall,
+    AuditCall, Call as _, DrainCall, ExplainCall, ReadIndexCall, StoreSuppressedCall, VersionCall,
 };
 use meridian_core::router::{RoutedMessage, qos};
 use meridian_core::session::{PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery};
@@ -166,6 +166,10 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         }
         Body::Status(_) => ReportCall::write_reply(own_report(node)),
         Body::ReadIndex(shard) => ReadIndexCall::write_result(read_index(groups, &shard).await),
+        Body::StoreSuppressed(shard) => {
+            meridian_core::shards::store_suppressed_fixes(&groups.shards, &shard).await;
+            StoreSuppressedCall::write_reply(true)
+        }
         Body::Hear(client_id) => drain_connection(&clients.registry, &client_id).await,
         Body::TakeFingerprints(group) => {
             FingerprintsCall::write_result(take_fingerprints(groups, &group).await.map_err(refusal))

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
-use meridian_core::shards::Shard;
+use meridian_core::call::StoreSuppressedCall;
+use meridian_core::shards::{Shard, store_suppressed_fixes};
 use meridian_proto::cluster::v1;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
@@ -28,6 +29,8 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the new shard waits until all nodes have the earlier messages, so that no live
 /// subscriber need be disconnected.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Outlasts the time that a leader takes for its suppressed fixes.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until `stop` is set. Acts only while this node leads the meta group.
 pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
@@ -134,7 +137,21 @@ async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Res
         roots,
         part: region.part.clone(),
     });
+    store_suppressed(local, source).await;
     proposed(source, seal).await
+}
+
+/// Lets the leader of `source` log the fixes that only it knows. Behind the seal, the shard would
+/// ignore them. A failure does not hold up the move, because release 0.3 always refuses.
+async fn store_suppressed(local: &RegionShards, source: &Shard) {
+    let groups = &local.groups;
+    let Some(leader) = source.leader.node().filter(|leader| *leader != groups.id) else {
+        return store_suppressed_fixes(&groups.shards, &source.name).await;
+    };
+    let call = StoreSuppressedCall(source.name.clone());
+    if let Err(error) = groups.peers.call(leader, call, STORE_TIMEOUT).await {
+        tracing::debug!(shard = source.name, %error, "Could not store the last suppressed fixes");
+    }
 }
 
 /// Waits until live subscribers have all messages from before the seal, on the nodes that are

@@ -205,6 +205,11 @@ impl_call!(ExplainCall, |call| Explain(call.0) => Explanation as json(Vec<Value>
 pub struct ReadIndexCall(pub String);
 impl_call!(ReadIndexCall, |call| ReadIndex(call.0) => Index(u64));
 
+/// Asks the leader of this shard to log the fixes that the movement filter has held back.
+#[derive(Debug, Clone)]
+pub struct StoreSuppressedCall(pub String);
+impl_call!(StoreSuppressedCall, |call| StoreSuppressed(call.0) => Done(bool));
+
 /// Asks a node to prepare for this log format. The reply says whether the node is ready.
 #[derive(Debug, Clone)]
 pub struct VersionCall(pub u32);
