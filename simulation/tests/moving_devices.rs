@@ -9,6 +9,7 @@ use futures::future::poll_immediate;
 use meridian_auth::{Scope, VisibleRegions};
 use meridian_base::runtime;
 use meridian_core::router::MoveStage;
+use meridian_core::shards::Shard;
 use meridian_fleet::removal::erase_devices;
 use meridian_geo_engine::{Area, Coordinate, DeviceView, PresenceStatus};
 use meridian_mqtt::topic::TopicFilter;
@@ -35,6 +36,8 @@ const VANS: usize = 12;
 const REGION: &str = "us-east-1";
 /// The region leaves the first shard, and then this one.
 const SHORTER_NAME: &str = "us-east";
+/// Its voters are the light nodes 2, 4 and 5. All other groups have a majority without them.
+const LOST: &str = "oulu";
 
 #[derive(Debug, Clone, Copy)]
 enum Read {
@@ -285,8 +288,6 @@ fn a_node_that_has_missed_a_move_finds_each_device_from_its_start_on() {
 
 #[test]
 fn the_copy_in_the_former_shard_does_not_stand_in_for_a_new_shard_that_is_lost() {
-    // Its voters are the nodes 2, 4 and 5, and the default shards have a majority without them.
-    const LOST: &str = "oulu";
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);
     let layout = Layout::with_shares(&["ams"]).with_new_regions(&[LOST]);
@@ -364,5 +365,109 @@ fn a_parked_device_is_offline_when_its_connection_ends_after_two_moves() {
     drop(vans);
     pass(&sim, 10 * SECOND);
     assert_eq!(presence(), [PresenceStatus::Offline; VANS]);
+    cluster.end();
+}
+
+#[test]
+fn a_move_keeps_the_positions_that_the_movement_filter_has_held_back() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let (cluster, mut vans) = before_moves(&sim, Layout::with_region("eu"));
+    let _vans = call(&sim, CLIENTS, async move {
+        for van in &mut vans {
+            van.send(&fix(1)).await;
+        }
+        vans
+    });
+    begin_move(&cluster, REGION);
+    wait_until_settled(&cluster, REGION);
+    let times = Vec::from_iter(states(&cluster).iter().map(|van| van.last.ts_ms));
+    assert_eq!(times, [1_764_000_001_000; VANS]);
+    cluster.end();
+}
+
+#[test]
+fn a_device_is_offline_when_its_connection_ends_during_a_move() {
+    let mut online = Vec::new();
+    for delay_ms in (1500..2100).step_by(40) {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let (cluster, vans) = before_moves(&sim, Layout::with_region("eu"));
+        // The node reports the end of a connection after two seconds.
+        drop(vans);
+        pass(&sim, delay_ms * MS);
+        begin_move(&cluster, REGION);
+        pass(&sim, 15 * SECOND);
+        let is_offline = |van: &DeviceView| van.presence == PresenceStatus::Offline;
+        online.extend((!states(&cluster).iter().all(is_offline)).then_some(delay_ms));
+        cluster.end();
+    }
+    assert_eq!(online, [0; 0]);
+}
+
+/// Lets the first van send a fix to `region`, over a further connection.
+fn cross(environment: &Environment, region: &'static str) -> impl Future<Output = ()> + use<> {
+    let environment = environment.clone();
+    async move {
+        let mut van = Tracker::connect(&environment, region, "van-0").await;
+        van.send(&fix(1)).await;
+    }
+}
+
+#[test]
+fn a_device_that_crosses_after_a_move_is_offline_when_both_connections_have_ended() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let layout = Layout::with_region("eu").with_new_regions(&[REGION]);
+    let (environment, _vans) = with_vans(&sim, layout, REGION);
+    let cluster = Arc::clone(&environment.cluster);
+    begin_move(&cluster, REGION);
+    wait_until_settled(&cluster, REGION);
+    call(&sim, CLIENTS, cross(&environment, "eu"));
+    pass(&sim, 10 * SECOND);
+    let van = states(&cluster).into_iter().find(|van| van.region == "eu");
+    assert_eq!(van.unwrap().presence, PresenceStatus::Offline);
+    cluster.end();
+}
+
+#[test]
+fn a_device_that_leaves_a_moving_region_has_no_retained_position_there() {
+    let mut left = Vec::new();
+    for delay_ms in (0..400).step_by(25) {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let layout = Layout::with_region("eu").with_new_regions(&[REGION]);
+        let (environment, _vans) = with_vans(&sim, layout, REGION);
+        let cluster = Arc::clone(&environment.cluster);
+        begin_move(&cluster, REGION);
+        pass(&sim, delay_ms * MS);
+        sim.spawn(CLIENTS, Box::pin(cross(&environment, "eu")));
+        let node = cluster.node(1).unwrap();
+        let is_sealed = |shard: &Shard| shard.outline().sealed_at(REGION).is_some();
+        assert!(wait(&sim, WAIT_MAX, || node.shards.iter().any(is_sealed)));
+        // The move waits for this node, and outlasts the last step of the crossing.
+        cluster.disks.lag(3, 4 * SECOND);
+        pass(&sim, 5 * SECOND);
+        cluster.disks.lag(3, 0);
+        pass(&sim, 15 * SECOND);
+        let found = call(&sim, 1, async move { count(&node, Read::Retained).await });
+        left.extend((found.unwrap() != VANS - 1).then_some(delay_ms));
+        cluster.end();
+    }
+    assert_eq!(left, [0; 0]);
+}
+
+#[test]
+fn the_copy_of_a_device_that_has_crossed_does_not_stand_in_for_its_lost_shard() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let (environment, _vans) = with_vans(&sim, Layout::with_shares(&["ams", LOST]), "ams");
+    let cluster = Arc::clone(&environment.cluster);
+    call(&sim, CLIENTS, cross(&environment, LOST));
+    [2, 4, 5].into_iter().for_each(|id| cluster.crash(id));
+    pass(&sim, 10 * SECOND);
+    let node = cluster.node(1).unwrap();
+    let found = call(&sim, 1, async move { count(&node, Read::States).await });
+    assert_eq!(found.ok(), None);
     cluster.end();
 }

@@ -209,12 +209,12 @@ impl<'a> DeviceScan<'a> {
             }
             Vec::from_iter(list.devices.into_iter().filter_map(view_of))
         } else {
-            self.departed.retain(|key| !self.seen.contains(key));
-            if self.departed.is_empty() {
+            let keys = std::iter::from_fn(|| self.departed.pop_first());
+            let unseen = keys.filter(|key| !self.seen.contains(key));
+            let keys = BTreeSet::from_iter(unseen.take(ANSWER_DEVICES_MAX));
+            if keys.is_empty() {
                 return Ok(None);
             }
-            let keys = std::iter::from_fn(|| self.departed.pop_first());
-            let keys = keys.take(ANSWER_DEVICES_MAX).collect();
             selection.by_keys(node, keys).await?
         };
         devices.retain(|(key, _)| self.seen.insert(key.clone()));
@@ -282,7 +282,7 @@ impl ShardQuery for v1::DeviceListQuery {
     }
 }
 
-/// The next [`CHUNK`] keys after `after`. A departed device has a position until its move has ended.
+/// The next [`CHUNK`] keys after `after`. A departed device has a position until it is settled.
 fn next_keys<'a>(
     state: &'a ShardState,
     own: &'a KeySelection,

@@ -161,10 +161,9 @@ impl DeviceStates {
     /// Whether a device is in a region that the scope does not cover, or may be. A read then
     /// refuses other data about that device.
     pub fn is_hidden(&self, key: &str) -> bool {
-        match self.view_anywhere(key) {
-            Some(view) => !self.regions.has(&view.region),
-            None => self.regions.names().is_some() && self.uncertain.contains_key(key),
-        }
+        let is_outside = |view: DeviceView| !self.regions.has(&view.region);
+        self.regions.names().is_some() && self.uncertain.contains_key(key)
+            || self.view_anywhere(key).is_some_and(is_outside)
     }
 
     fn view_anywhere(&self, key: &str) -> Option<DeviceView> {
@@ -228,12 +227,15 @@ pub(crate) async fn ask_for_devices<'a>(
             node.shards.iter().partition(|shard| shard.is_missing());
         let answers = read_each(readable, |shard| ask(node, shard, query)).await?;
         let mut uncertain = unfound_devices(node, &query.keys, &answers, &missing);
-        let mut missed = missed_moves(answers.iter().flat_map(|(_, answer)| &answer.devices));
-        for (key, departure) in &missed {
-            if node.shards.named(&departure.to).is_some_and(Shard::is_down) {
-                uncertain.insert((*key).to_owned(), departure.to.clone());
+        let entries = || answers.iter().flat_map(|(_, answer)| &answer.devices);
+        for (entry, departure) in last_departures(entries()) {
+            // The copy in the former shard is outdated if the new one has taken the device.
+            let is_lost = |to: &Shard| to.is_missing() || to.is_down() && entry.position.is_none();
+            if node.shards.named(&departure.to).is_some_and(is_lost) {
+                uncertain.insert(entry.key.clone(), departure.to.clone());
             }
         }
+        let mut missed = missed_moves(entries());
         missed.retain(|(key, _)| !uncertain.contains_key(*key));
         // A device that is missed again after the same move is being deleted.
         missed.retain(|(key, departure)| followed.insert(((*key).to_owned(), departure.moves)));
@@ -286,6 +288,14 @@ fn unfound_devices(
 fn missed_moves<'a>(
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Vec<(&'a str, &'a v1::DeviceDeparture)> {
+    let ended = last_departures(entries).filter(|(entry, _)| entry.position.is_none());
+    Vec::from_iter(ended.map(|(entry, departure)| (entry.key.as_str(), departure)))
+}
+
+/// The newest entries of the devices, if they are departures.
+fn last_departures<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+) -> impl Iterator<Item = (&'a Entry, &'a v1::DeviceDeparture)> {
     let order = |entry: &Entry| (entry.moves, entry.departure.is_some());
     let mut newest: HashMap<&str, &Entry> = HashMap::new();
     for entry in entries {
@@ -294,9 +304,7 @@ fn missed_moves<'a>(
             *known = entry;
         }
     }
-    let ended = newest.into_iter().filter(|(_, it)| it.position.is_none());
-    let missed = ended.filter_map(|(key, entry)| Some((key, entry.departure.as_ref()?)));
-    missed.collect()
+    (newest.into_values()).filter_map(|entry| Some((entry, entry.departure.as_ref()?)))
 }
 
 /// The state of the device with this key, if it is in a region of `scope`.

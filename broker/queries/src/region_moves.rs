@@ -27,7 +27,7 @@ pub(crate) struct MoveWatch {
     deadline: Option<Instant>,
 }
 
-/// What moves have done to a read.
+/// The effect of moves on a read.
 pub(crate) enum MoveEffect<'a> {
     None,
     /// They have ended, and the read must be repeated.

@@ -38,7 +38,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Where a device is, compared with a shard to which its fixes have gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whereabouts {
-    /// The shard has not released the device.
+    /// The shard has the device, or no shard is known to have it.
     Unmoved,
     /// This shard has the device now.
     Moved(ShardIndex),
@@ -287,14 +287,20 @@ impl Tracking {
                 .shard()
                 .map_or(Whereabouts::Unmoved, Whereabouts::Moved);
         }
-        match self.search_in(shard, device).await {
-            None => return Whereabouts::Uncertain(None),
-            Some(there) if there.released_in.is_empty() => return Whereabouts::Unmoved,
-            Some(_) => {}
+        let Some(there) = self.search_in(shard, device).await else {
+            return Whereabouts::Uncertain(None);
+        };
+        let is_released = !there.released_in.is_empty();
+        // A device that has left with its region may have crossed to any shard since.
+        let has_lost_region = || !self.shards.map().successor_shards(shard.index).is_empty();
+        if !is_released && (there.shard().is_some() || !has_lost_region()) {
+            return Whereabouts::Unmoved;
         }
         let search = self.search(device).await;
-        if let DeviceLocation::Here(shard, _) = search.location() {
-            return Whereabouts::Moved(shard);
+        match search.location() {
+            DeviceLocation::Here(shard, _) => return Whereabouts::Moved(shard),
+            DeviceLocation::Nowhere if !is_released => return Whereabouts::Unmoved,
+            _ => {}
         }
         let released = search.newest();
         let released = released.filter(|_| search.lacks_shards());

@@ -10,7 +10,6 @@ use meridian_queries::fences::VisibleFences;
 use meridian_queries::gaps;
 use meridian_queries::questions::QueryFailure;
 
-use super::due;
 use super::roster::{DEVICES_MAX, ID_BYTES_MAX};
 use super::target::TargetSearch;
 use crate::job_record::JobRecord;
@@ -111,8 +110,8 @@ pub(super) async fn listed(
             states = DeviceStates::read_available(node, scope, &possible).await?;
         }
         let found = search.key(device, &states).and_then(|key| {
-            let region = due::region(node, job, &key, &states);
-            region
+            let state = states.view(&key);
+            (state.filter(|state| job.reaches(node, &state.region)))
                 .map(|_| key)
                 .ok_or_else(|| DeviceKeyError::Unknown(device.clone()))
         });

@@ -316,6 +316,19 @@ impl Tracking {
         Some(self.shards.map().of_topic(&position_topic(region, device)?))
     }
 
+    /// Whether no shard can clear the retained position of a device in `region` at the moment,
+    /// because that region is getting its own shard.
+    pub(super) fn is_position_sealed(&self, region: &str, device: &str) -> bool {
+        let owner = self.shard_of_position(region, device);
+        owner.is_some_and(|owner| {
+            self.shards
+                .get(owner)
+                .state
+                .lock()
+                .is_sealed(region, device)
+        })
+    }
+
     /// Cleans up after another shard has taken the device from `from`. The device may have crossed
     /// again before these commands are applied: the number of its moves shows that.
     pub(super) async fn settle(&self, from: ShardIndex, settle: log::SettleDevice) {

@@ -149,6 +149,7 @@ impl Tracking {
                 .is_some_and(|(_, newest)| newest.moves > moves);
             if let Some(region) = leaving.position_region
                 && (is_taken || !search.lacks_shards())
+                && !self.is_position_sealed(&region, device)
             {
                 let settle = log::SettleDevice {
                     device: device.to_owned(),
