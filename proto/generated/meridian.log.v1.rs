@@ -1871,7 +1871,7 @@ pub mod event {
         #[prost(message, tag = "3")]
         Position(super::super::super::v1::EnrichedPosition),
         #[prost(message, tag = "4")]
-        Alert(super::super::super::v1::Alert),
+        Alert(::prost::alloc::boxed::Box<super::super::super::v1::Alert>),
         /// A message that the chosen member of shared subscriptions did not receive. The subscriptions
         /// in `groups` choose another member.
         #[prost(message, tag = "5")]

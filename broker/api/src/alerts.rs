@@ -170,7 +170,7 @@ pub(crate) async fn find(
     };
     let pick = move |event: &log::Event| {
         let alert = match event.body.as_ref()? {
-            log::event::Body::Alert(alert) => alert,
+            log::event::Body::Alert(alert) => &**alert,
             // A missed alert is new to a program that follows the log.
             log::event::Body::Correction(of) if of.before.is_none() => of.alert.as_ref()?,
             _ => return None,

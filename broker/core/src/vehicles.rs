@@ -75,7 +75,7 @@ impl FleetDescriptions {
     /// A copy of an event with its vehicle; `None` for the kinds of events that have none.
     pub(crate) fn add_to_event(&self, event: &Body) -> Option<Body> {
         match event {
-            Body::Alert(alert) => Some(Body::Alert(self.add_to(alert))),
+            Body::Alert(alert) => Some(Body::Alert(Box::new(self.add_to(alert)))),
             Body::Correction(correction) => {
                 let correction = self.add_to_correction(correction);
                 Some(Body::Correction(Box::new(correction)))

@@ -143,12 +143,12 @@ mod tests {
     #[test]
     fn a_device_changes_with_its_first_position_some_alerts_and_another_region() {
         let alert = |kind: AlertKind| {
-            Body::Alert(v1::Alert {
+            Body::Alert(Box::new(v1::Alert {
                 region: "hel".to_owned(),
                 device: "bus".to_owned(),
                 r#type: kind.as_str().to_owned(),
                 ..Default::default()
-            })
+            }))
         };
         let position = |distance_m, late| {
             Body::Position(v1::EnrichedPosition {

@@ -22,7 +22,8 @@ pub(crate) fn shown_event<'a>(
     let shown = |alert: Alert| shown_alert(node, scope, alert);
     match event {
         Body::Alert(alert) if !scope.has_all_regions() => {
-            Some(Cow::Owned(Body::Alert(shown(alert.clone())?)))
+            let alert = shown((**alert).clone())?;
+            Some(Cow::Owned(Body::Alert(Box::new(alert))))
         }
         Body::Correction(whole) if !scope.has_all_regions() => {
             let mut part = whole.clone();
@@ -156,7 +157,7 @@ mod tests {
                     region: region(),
                     ..Default::default()
                 }),
-                Body::Alert(alert.clone()),
+                Body::Alert(Box::new(alert.clone())),
                 Body::Correction(Box::new(v1::Correction {
                     alert: Some(alert),
                     ..Default::default()

@@ -338,7 +338,7 @@ impl Fleet {
         for event in &self.events {
             match event {
                 event::Body::Alert(alert) if alert.device == device => {
-                    assert!(consumed.insert(alert.event_id.clone(), alert).is_none());
+                    assert!(consumed.insert(alert.event_id.clone(), &**alert).is_none());
                 }
                 event::Body::Correction(correction) if correction.device == device => {
                     let known = correction

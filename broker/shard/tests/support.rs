@@ -51,7 +51,7 @@ pub(crate) fn alerts_of(
     body: Body,
 ) -> Vec<v1::Alert> {
     let alert = |event: event::Body| match event {
-        event::Body::Alert(alert) => Some(alert),
+        event::Body::Alert(alert) => Some(*alert),
         _ => None,
     };
     let events = events_of(state, store, after_s, body).into_iter();

@@ -45,6 +45,7 @@ fn write_messages(out_dir: &Path) -> Result<(), Box<dyn Error>> {
         .boxed(".meridian.sink.v1.Event.figures")
         .boxed(".meridian.sink.v1.Event.message")
         // These are rare. Boxes keep all other events and commands small.
+        .boxed(".meridian.log.v1.Event.body.alert")
         .boxed(".meridian.log.v1.Event.body.correction")
         .boxed(".meridian.log.v1.Command.body.repair")
         .boxed(".meridian.log.v1.MetaEntry.change_accounts")

@@ -91,7 +91,7 @@ mod tests {
             region: "hel".to_owned(),
             ..Default::default()
         };
-        let event = log::event::Body::Alert(alert.clone());
+        let event = log::event::Body::Alert(Box::new(alert.clone()));
         let message = RoutedMessage::event_in_protobuf(&event).expect("a message");
         assert_eq!(message.topic.as_str(), "$protobuf/geo/hel/truck/alert/sos");
         assert_eq!(v1::Alert::decode(message.payload), Ok(alert));

@@ -61,7 +61,7 @@ fn logged(node: &Node, shard: &str, offset: Offset) -> io::Result<Option<v1::Ale
     }
     let events = log.events(offset, 1)?;
     Ok(events.first().and_then(|(_, event)| match &event.body {
-        Some(log::event::Body::Alert(alert)) => Some(alert.clone()),
+        Some(log::event::Body::Alert(alert)) => Some((**alert).clone()),
         _ => None,
     }))
 }

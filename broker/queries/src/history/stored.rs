@@ -353,7 +353,7 @@ impl<T> EventSearch<'_, T> {
             if visits_left == 0 {
                 self.stopped_at = Some(place.clone());
             }
-            self.take(place, Some(log::event::Body::Alert(alert))) && visits_left > 0
+            self.take(place, Some(log::event::Body::Alert(Box::new(alert)))) && visits_left > 0
         });
     }
 

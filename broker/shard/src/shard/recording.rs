@@ -245,8 +245,12 @@ impl ShardState {
             self.days
                 .change(&alert_rows(device, &alert, moves.unwrap_or(0)), writes);
         }
-        self.events
-            .append(self.now_ms, event::Body::Alert(alert), writes, effects);
+        self.events.append(
+            self.now_ms,
+            event::Body::Alert(Box::new(alert)),
+            writes,
+            effects,
+        );
     }
 }
 

@@ -142,12 +142,12 @@ mod tests {
             region: "r".into(),
             ..Default::default()
         }));
-        let alert = event(log::event::Body::Alert(v1::Alert {
+        let alert = event(log::event::Body::Alert(Box::new(v1::Alert {
             device: "d".into(),
             region: "r".into(),
             r#type: "sos".into(),
             ..Default::default()
-        }));
+        })));
         assert!(
             subscriptions
                 .wanted_by(&position, |_| true)
