@@ -65,6 +65,8 @@ struct TailEvents {
     kept: KeptEvents,
     /// The last added events, until a reader takes them. That reader need not decode them.
     newest: Vec<(Offset, Arc<log::Event>)>,
+    /// The size of their records, if there are any.
+    newest_bytes: usize,
     /// Whether a reader has asked for all events of a range since the last ones were added.
     has_reader: bool,
     /// The waits of other nodes. Each ends when its sender is dropped.
@@ -131,13 +133,21 @@ impl EventTail {
             let new = EventSelection::of_events(new.clone().map(|(_, event, _)| &**event));
             (tail.waits).retain(|_, (wanted, goal, _)| head < *goal && !wanted.overlaps(new));
         }
-        tail.newest.clear();
         let sizes = new.clone().map(|(.., record)| record.map(<[u8]>::len));
-        if std::mem::take(&mut tail.has_reader)
-            && (sizes.sum::<Option<usize>>()).is_some_and(|bytes| bytes <= NEWEST_BYTES_MAX)
-        {
-            let shared = new.clone().map(|(at, event, _)| (at, Arc::clone(event)));
-            tail.newest.extend(shared);
+        let has_reader = std::mem::take(&mut tail.has_reader);
+        if has_reader {
+            tail.newest.clear();
+            tail.newest_bytes = 0;
+        }
+        // A reader that waits for a commit of its own may come only after further batches.
+        let is_awaited = has_reader || !tail.newest.is_empty();
+        match (sizes.sum::<Option<usize>>()).map(|bytes| tail.newest_bytes + bytes) {
+            Some(bytes @ ..=NEWEST_BYTES_MAX) if is_awaited => {
+                let shared = new.clone().map(|(at, event, _)| (at, Arc::clone(event)));
+                tail.newest.extend(shared);
+                tail.newest_bytes = bytes;
+            }
+            _ => tail.newest.clear(),
         }
         let before = tail.kept.bytes();
         let bytes_max = self.memory.bytes_max(before);
@@ -333,6 +343,23 @@ mod tests {
         assert!(Arc::ptr_eq(&first[1].1, &event));
         assert_eq!(tail.read(Offset(0), 9), Some(first));
         assert_eq!(Arc::strong_count(&event), 1);
+    }
+
+    #[test]
+    fn new_events_stay_decoded_for_a_late_reader_up_to_a_limit() {
+        for (bytes, is_shared) in [(0, true), (NEWEST_BYTES_MAX + 1, false)] {
+            let (tail, event) = tail_with_new_events();
+            tail.push_applied(&[Effect::Event {
+                offset: Offset(2),
+                event: Arc::default(),
+                record: vec![0; bytes],
+            }]);
+            let read = tail.read(Offset(0), 9).unwrap();
+            assert_eq!(
+                (read.len(), Arc::ptr_eq(&read[1].1, &event)),
+                (3, is_shared)
+            );
+        }
     }
 
     #[test]
