@@ -166,10 +166,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         }
         Body::Status(_) => ReportCall::write_reply(own_report(node)),
         Body::ReadIndex(shard) => ReadIndexCall::write_result(read_index(groups, &shard).await),
-        Body::StoreSuppressed(shard) => {
-            meridian_core::shards::store_suppressed_fixes(&groups.shards, &shard).await;
-            StoreSuppressedCall::write_reply(true)
-        }
+        Body::StoreSuppressed(shard) => store_suppressed(groups, &shard).await,
         Body::Hear(client_id) => drain_connection(&clients.registry, &client_id).await,
         Body::TakeFingerprints(group) => {
             FingerprintsCall::write_result(take_fingerprints(groups, &group).await.map_err(refusal))
@@ -219,6 +216,11 @@ async fn drain_connection(registry: &Registry, client_id: &str) -> reply::Body {
         session.drain_connection(PREDECESSOR_TIMEOUT).await;
     }
     DrainCall::write_reply(true)
+}
+
+async fn store_suppressed(groups: &LocalGroups, shard: &str) -> reply::Body {
+    meridian_core::shards::store_suppressed_fixes(&groups.shards, shard).await;
+    StoreSuppressedCall::write_reply(true)
 }
 
 async fn transfer(

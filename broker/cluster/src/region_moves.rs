@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_base::runtime;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::call::StoreSuppressedCall;
 use meridian_core::shards::{Shard, store_suppressed_fixes};
 use meridian_proto::cluster::v1;
@@ -98,9 +98,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
         if let Some((id, _)) = missing {
             return Err(format!("its shard is starting on node {id}"));
         }
-        for source in &sources {
-            seal(local, source, region).await?;
-        }
+        seal_all(local, &sources, region).await?;
         wait_for_order(local, &region.name).await;
         for source in &sources {
             import(&local.groups.shards, (shard, source), region, false).await?;
@@ -123,11 +121,30 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     Ok(())
 }
 
-async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Result<(), String> {
-    let is_sealed = has_sealed(&local.groups.shards, source, &region.name).await;
-    if is_sealed.map_err(|error| error.to_string())? {
-        return Ok(());
+/// Publishes wait from the first seal on, so no source is sealed while another one is prepared.
+async fn seal_all(
+    local: &RegionShards,
+    sources: &[&Shard],
+    region: &log::Region,
+) -> Result<(), String> {
+    let mut unsealed = Vec::new();
+    for source in sources {
+        let is_sealed = has_sealed(&local.groups.shards, source, &region.name).await;
+        unsealed.extend((!is_sealed.map_err(|error| error.to_string())?).then_some(*source));
     }
+    join_all(
+        unsealed
+            .iter()
+            .map(|source| store_suppressed(local, source)),
+    )
+    .await;
+    for source in unsealed {
+        seal(local, source, region).await?;
+    }
+    Ok(())
+}
+
+async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Result<(), String> {
     let roots = {
         let meta = local.groups.meta.lock();
         meta.map().map(|map| map.roots.clone()).unwrap_or_default()
@@ -137,7 +154,6 @@ async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Res
         roots,
         part: region.part.clone(),
     });
-    store_suppressed(local, source).await;
     proposed(source, seal).await
 }
 
