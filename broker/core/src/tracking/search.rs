@@ -299,7 +299,9 @@ impl Tracking {
         let search = self.search(device).await;
         match search.location() {
             DeviceLocation::Here(shard, _) => return Whereabouts::Moved(shard),
-            DeviceLocation::Nowhere if !is_released => return Whereabouts::Unmoved,
+            DeviceLocation::Nowhere | DeviceLocation::Deleted if !is_released => {
+                return Whereabouts::Unmoved;
+            }
             _ => {}
         }
         let released = search.newest();
