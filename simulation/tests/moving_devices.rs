@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 
 use crate::support::WAIT_MAX;
 use crate::support::device::Tracker;
-use crate::support::failovers::{call, start, wait};
+use crate::support::failovers::{call, leader, start, wait};
 
 const VANS: usize = 12;
 const REGION: &str = "us-east-1";
@@ -319,10 +319,43 @@ fn the_copy_in_the_former_shard_does_not_stand_in_for_a_new_shard_that_is_lost()
     cluster.end();
 }
 
-#[test]
-fn a_fence_that_is_added_during_a_move_has_the_parked_devices() {
+/// Adds a fence around the vans.
+fn add_depot(cluster: &Cluster) {
     let feature = r#"{"type":"Feature","id":"depot","properties":{"radius_m":100},
         "geometry":{"type":"Point","coordinates":[25,50]}}"#;
+    let change = log::PutFences {
+        upserts: vec![log::FenceRecord {
+            id: "depot".to_owned(),
+            feature_json: feature.to_owned(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let node = cluster.node(2).unwrap();
+    let added = async move { node.cluster.groups.change_fences(change).await };
+    assert!(matches!(call(&cluster.sim, 2, added), Ok(Some(_))));
+}
+
+/// The fixes that have waited for the move would be judged as after a change of the fences.
+#[test]
+fn a_move_without_a_change_of_the_fences_causes_no_review() {
+    for layout in [Layout::with_region("eu"), Layout::with_shares(&["us"])] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let (cluster, _vans) = before_moves(&sim, layout);
+        add_depot(&cluster);
+        pass(&sim, 3 * SECOND);
+        begin_move(&cluster, REGION);
+        let node = leader(&cluster, REGION);
+        let shard = node.shards.named(REGION).unwrap();
+        assert!(wait(&sim, WAIT_MAX, || shard.outline().is_open()));
+        assert!(!shard.outline().is_reviewing());
+        cluster.end();
+    }
+}
+
+#[test]
+fn a_fence_that_is_added_during_a_move_has_the_parked_devices() {
     let mut outside = Vec::new();
     for delay_ms in (0..500).step_by(40) {
         let sim = Sim::new(1);
@@ -330,18 +363,7 @@ fn a_fence_that_is_added_during_a_move_has_the_parked_devices() {
         let (cluster, _vans) = before_moves(&sim, Layout::with_region("eu"));
         begin_move(&cluster, REGION);
         pass(&sim, delay_ms * MS);
-        let change = log::PutFences {
-            upserts: vec![log::FenceRecord {
-                id: "depot".to_owned(),
-                feature_json: feature.to_owned(),
-                ..Default::default()
-            }],
-            seed: true,
-            ..Default::default()
-        };
-        let node = cluster.node(2).unwrap();
-        let added = async move { node.cluster.groups.change_fences(change).await };
-        assert!(matches!(call(&sim, 2, added), Ok(Some(_))));
+        add_depot(&cluster);
         wait_until_settled(&cluster, REGION);
         pass(&sim, 3 * SECOND);
         let is_inside = |van: &DeviceView| van.fences.iter().any(|id| &**id == "depot");

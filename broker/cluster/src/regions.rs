@@ -314,6 +314,12 @@ impl RegionShards {
         })
     }
 
+    fn is_sealed_anywhere(&self, region: &log::Region) -> bool {
+        let sources = region.sources.iter();
+        let mut sources = sources.filter_map(|source| self.groups.shards.named(source));
+        sources.any(|source| source.outline().sealed_at(&region.name).is_some())
+    }
+
     /// Whether this node will keep the leadership of a shard. A transfer would make publishers send
     /// again.
     fn stays_leader(&self, shard: &Shard) -> bool {
@@ -368,7 +374,11 @@ impl RegionShards {
                 let revision = self.groups.meta.lock().fences().revision;
                 let has_all =
                     self.has_settings(shard) && shard.outline().fences_revision() >= revision;
-                shard.leading.leads() && has_all && self.stays_leader(shard)
+                // During a review, a fix inside a fence is no entry if the one before was there.
+                // Behind the seal, the review waits for the import.
+                let is_reviewing = shard.outline().is_reviewing();
+                let may_import = !is_reviewing || self.is_sealed_anywhere(&region);
+                shard.leading.leads() && has_all && may_import && self.stays_leader(shard)
             }
             leader => leader.is_some(),
         };

@@ -27,6 +27,12 @@ impl ShardOutline<'_> {
         self.0.fences().revision
     }
 
+    /// See [`ShardState::is_reviewing`].
+    #[must_use]
+    pub fn is_reviewing(&self) -> bool {
+        self.0.is_reviewing()
+    }
+
     /// See [`ShardState::settings`].
     #[must_use]
     pub fn settings(&self) -> &log::Settings {

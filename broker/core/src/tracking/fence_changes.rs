@@ -125,11 +125,21 @@ pub(super) async fn update(
     review::run(shard, changed.filter(|fences| !fences.is_empty())).await
 }
 
-/// Whether a new shard has yet to import its region. The former shard reviews no device behind the
-/// seal, so the review here must come after the import.
+/// Whether a new shard has yet to import devices that their former shard may not have reviewed: it
+/// reviews none behind the seal. The review here must then come after the import.
 fn awaits_devices(tracking: &Tracking, shard: &Shard) -> bool {
     let map = tracking.shards.map();
-    !shard.outline().is_open() && map.all().all(|routed| routed != shard.index)
+    if shard.outline().is_open() || map.all().any(|routed| routed == shard.index) {
+        return false;
+    }
+    let revision = shard.outline().fences_revision();
+    let has_reviewed = |source| {
+        let source = tracking.shards.get(source).outline();
+        source.fences_revision() >= revision
+            && !source.is_reviewing()
+            && source.sealed_at(&shard.name).is_none()
+    };
+    !map.sources(shard.index).into_iter().all(has_reviewed)
 }
 
 async fn propose(
