@@ -37,6 +37,8 @@ const PASSED_OVER_MAX: u64 = 10_000;
 const ATTEMPTS: u32 = 5;
 /// Factor by which the number of events in a batch grows with each success after a failure.
 const GROWTH: usize = 8;
+/// Interval of the checks whether another node has written the events that a new shard waits for.
+const ORDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Drives one sink; see the module documentation.
 pub(crate) struct Driver<E> {
@@ -62,6 +64,8 @@ pub(crate) struct Driver<E> {
     /// The progress at the last write, while that one has failed. The next session goes on there,
     /// so that the records which it would skip again do not count as a success.
     pub(crate) interrupted: Option<SinkProgress>,
+    /// Set while a new shard waits for [`EventSource::awaited_shard`].
+    pub(crate) order_notice: Option<String>,
 }
 
 /// The cursors of one session, from an open of the sink to its next failure.
@@ -186,7 +190,30 @@ impl<E: EventSource> Driver<E> {
         }
         self.repeat = None;
         self.turn = self.turn.wrapping_add(1);
-        self.collect(shards, cursors, Cursors::new()).await
+        let ends = self.hold_new_shards(progress, &of_shards(cursors));
+        self.collect(shards, cursors, ends).await
+    }
+
+    /// Returns an end at 0 for each shard that must not be begun yet, and tells the operator.
+    fn hold_new_shards(&mut self, progress: &SinkProgress, cursors: &Cursors) -> Cursors {
+        let (mut ends, mut notice) = (Cursors::new(), None);
+        for (shard, _) in cursors.iter().filter(|(_, next)| **next == 0) {
+            let Some(former) = self.source.awaited_shard(&self.name, shard, cursors) else {
+                continue;
+            };
+            ends.insert(shard.clone(), 0);
+            if self.source.bounds(shard).1 > 0 {
+                notice = Some(format!(
+                    "the events of {shard} wait until the sink has written the earlier ones in \
+                     {former}: if that lasts, look at the sink on the leader of {former}"
+                ));
+            }
+        }
+        if notice != self.order_notice {
+            self.order_notice = notice;
+            self.update_cursors(progress);
+        }
+        ends
     }
 
     /// Decides what is sent after a failed write.
@@ -250,7 +277,9 @@ impl<E: EventSource> Driver<E> {
             }
             let retry_in = self.replay_retry.as_ref().map(ReplayRetry::wait);
             let held_max = is_held.then_some(self.options.retry_max);
-            let wait_max = [due_in, retry_in, held_max].into_iter().flatten().min();
+            let poll_in = self.order_notice.as_ref().map(|_| ORDER_POLL_INTERVAL);
+            let waits = [due_in, retry_in, held_max, poll_in];
+            let wait_max = waits.into_iter().flatten().min();
             tokio::select! {
                 // The sender is part of the same pipeline, so the channel stays open.
                 _ = asked.changed() => {}
@@ -542,7 +571,8 @@ impl<E: EventSource> Driver<E> {
     fn update_cursors(&self, progress: &SinkProgress) {
         // The notice of a sink can stay for ever, and must not hide a replay that fails.
         let of_replay = self.replay_retry.as_ref().map(ReplayRetry::notice);
-        let notice = of_replay.or_else(|| self.sink.notice());
+        let notice = of_replay.or_else(|| self.order_notice.clone());
+        let notice = notice.or_else(|| self.sink.notice());
         let mut status = lock(&self.status);
         status.notice = notice;
         status.cursors.clone_from(&progress.cursors);

@@ -93,6 +93,7 @@ impl Pipeline {
             replay_retry: None,
             foreign: ForeignCursors::default(),
             interrupted: None,
+            order_notice: None,
         };
         let pipeline = Pipeline {
             status,
@@ -105,6 +106,12 @@ impl Pipeline {
         };
         tokio::spawn(measure(pipeline.clone()));
         pipeline
+    }
+
+    /// Returns the name of the sink.
+    #[must_use]
+    pub fn name(&self) -> String {
+        lock(&self.status).name.clone()
     }
 
     /// Returns the current status of the sink.
@@ -194,7 +201,7 @@ impl Pipeline {
 
 /// Updates the gauges from a separate task, so that they stay current while the sink hangs.
 async fn measure(pipeline: Pipeline) {
-    let name = lock(&pipeline.status).name.clone();
+    let name = pipeline.name();
     let events = metrics::gauge!("meridian_sink_lag_events", "sink" => name.clone());
     let seconds = metrics::gauge!("meridian_sink_lag_seconds", "sink" => name.clone());
     let states = SinkState::ALL.map(|state| {

@@ -320,6 +320,13 @@ pub trait EventSource: Send + Sync + 'static {
         0
     }
 
+    /// Another shard with events that `sink` must write before it begins `shard`, because topics
+    /// have moved from there. `cursors` has all shards that this node writes.
+    fn awaited_shard(&self, sink: &str, shard: &str, cursors: &Cursors) -> Option<String> {
+        let _without_moves = (sink, shard, cursors);
+        None
+    }
+
     /// Reads events from offset `from` on, out of at most `max` records. Returns them with the
     /// offset to continue from. Skips records that are not events for sinks.
     ///

@@ -7,6 +7,7 @@
 
 mod cursors;
 mod event_log;
+mod move_order;
 mod page_rules;
 
 use std::collections::BTreeMap;
@@ -77,8 +78,7 @@ impl Sinks {
             };
             let sink = make_sink(name, sink, &folder, &cursors, node);
             let scope = sink.destination_scope();
-            let source = ShardEvents::new(Arc::clone(shards), scope);
-            let source = source.with_vehicles(node.vehicles().clone());
+            let source = ShardEvents::new(node, scope);
             let pipeline = Pipeline::start_any(name, sink, Arc::new(source), options);
             (scope, pipeline)
         };
@@ -89,9 +89,15 @@ impl Sinks {
             .any(|(scope, _)| *scope == DestinationScope::Own);
         shards.has_own_sinks.store(has_own, Ordering::Release);
         let page_rules = PageRuleSink::new(config, node, &cursors).map(Arc::new);
+        let report = report_unread(
+            Arc::clone(shards),
+            sinks,
+            page_rules.clone(),
+            Arc::clone(&cursors),
+        );
         Sinks {
             node: Arc::clone(node),
-            unread: runtime::spawn(report_unread(Arc::clone(shards), sinks, page_rules.clone())),
+            unread: runtime::spawn(report),
             page_rules,
             pipelines,
             configs: config.sinks.clone(),
@@ -191,6 +197,7 @@ async fn report_unread(
     shards: Arc<Shards>,
     configured: Vec<(DestinationScope, Pipeline)>,
     page_rules: Option<Arc<PageRuleSink>>,
+    cursors: Arc<SinkCursors>,
 ) {
     loop {
         let mut sinks = configured.clone();
@@ -198,6 +205,11 @@ async fn report_unread(
             && let Some(pipeline) = sink.follow_rules().await
         {
             sinks.push((DestinationScope::Shared, pipeline));
+        }
+        for (scope, sink) in &sinks {
+            if *scope == DestinationScope::Shared {
+                move_order::log_passed_seals(&shards, sink, &cursors);
+            }
         }
         for shard in shards.iter() {
             let cursors = sinks.iter();

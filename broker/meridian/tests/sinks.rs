@@ -9,6 +9,7 @@ mod kafka;
 mod messages;
 #[path = "../../../sinks/tests/support/mosquitto.rs"]
 mod mosquitto;
+mod moves;
 #[path = "../../../sinks/tests/support/postgres.rs"]
 mod postgres;
 #[path = "../../../sinks/tests/support/redis.rs"]

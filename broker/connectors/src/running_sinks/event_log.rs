@@ -15,14 +15,17 @@ use meridian_core::router::topic;
 use meridian_core::shards::{Exports, Shard, Shards};
 use meridian_core::spans;
 use meridian_core::vehicles::FleetDescriptions;
+use meridian_node::node::Node;
 use meridian_proto::sink::v1::{Message, UserProperty};
 use meridian_shard::{Offset, event_id, log, only_clears};
 use meridian_sinks::{
-    Content, DestinationScope, Event, EventRecord, EventSource, Growth, ReadError, Record,
+    Content, Cursors, DestinationScope, Event, EventRecord, EventSource, Growth, ReadError, Record,
     TopicSelector,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use super::move_order;
 
 /// Number of log records that are in memory at a time while messages are selected.
 const READ_MAX: usize = 256;
@@ -32,9 +35,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Gives a sink access to the shards' event logs: to those that this node stores, or only to those
 /// that it leads if the nodes share the destination.
 pub(crate) struct ShardEvents {
-    shards: Arc<Shards>,
+    node: Arc<Node>,
     scope: DestinationScope,
-    vehicles: FleetDescriptions,
     /// The shards that this node has been without, each with the beginning of its log when the
     /// replica came. `None` until then.
     gained: Mutex<BTreeMap<String, Option<u64>>>,
@@ -43,19 +45,12 @@ pub(crate) struct ShardEvents {
 impl ShardEvents {
     /// Event logs for a sink with this kind of destination.
     #[must_use]
-    pub(crate) fn new(shards: Arc<Shards>, scope: DestinationScope) -> Self {
+    pub(crate) fn new(node: &Arc<Node>, scope: DestinationScope) -> Self {
         ShardEvents {
-            shards,
+            node: Arc::clone(node),
             scope,
-            vehicles: FleetDescriptions::default(),
             gained: Mutex::default(),
         }
-    }
-
-    /// Adds these vehicles to the alerts that a sink reads.
-    #[must_use]
-    pub(crate) fn with_vehicles(self, vehicles: FleetDescriptions) -> Self {
-        ShardEvents { vehicles, ..self }
     }
 
     /// Whether this node stores `shard`. Notes where the log of a replica begins that has come.
@@ -80,12 +75,12 @@ impl EventSource for ShardEvents {
             DestinationScope::Own => self.stores(shard),
             DestinationScope::Shared => shard.leading.leads(),
         };
-        let shards = self.shards.iter().filter(ours);
+        let shards = self.node.shards.iter().filter(ours);
         shards.map(|shard| shard.name.clone()).collect()
     }
 
     fn bounds(&self, shard: &str) -> (u64, u64) {
-        let Some(shard) = self.shards.named(shard) else {
+        let Some(shard) = self.node.shards.named(shard) else {
             return (0, 0);
         };
         // If the replica has just gone, the sink must not skip to the beginning of another log.
@@ -100,6 +95,12 @@ impl EventSource for ShardEvents {
             .copied()
             .flatten()
             .unwrap_or(0)
+    }
+
+    fn awaited_shard(&self, sink: &str, shard: &str, cursors: &Cursors) -> Option<String> {
+        let shard = self.node.shards.named(shard)?;
+        let awaited = move_order::awaited_shard(&self.node, (sink, self.scope), shard, cursors);
+        awaited.map(|former| former.name.clone())
     }
 
     fn read(
@@ -121,7 +122,7 @@ impl EventSource for ShardEvents {
         topics: &[TopicSelector],
     ) -> Result<(Vec<Record>, u64), ReadError> {
         let (mut records, mut next, mut left) = (Vec::new(), from, max);
-        let Some(of) = self.shards.named(shard) else {
+        let Some(of) = self.node.shards.named(shard) else {
             return Ok((records, next));
         };
         if self.scope == DestinationScope::Shared {
@@ -141,7 +142,8 @@ impl EventSource for ShardEvents {
             next = last.next().0;
             left -= events.len();
             for (Offset(offset), event) in events {
-                let Some(content) = content(shard, offset, &event, topics, &self.vehicles) else {
+                let Some(content) = content(shard, offset, &event, topics, self.node.vehicles())
+                else {
                     continue;
                 };
                 if let Content::Message(message) = &content {
@@ -159,12 +161,12 @@ impl EventSource for ShardEvents {
     }
 
     fn now_ms(&self, shard: &str) -> i64 {
-        let shard = self.shards.named(shard);
+        let shard = self.node.shards.named(shard);
         shard.map_or_else(wall_ms, |shard| shard.leader.log_ms())
     }
 
     fn taken_at_ms(&self, shard: &str, offset: u64) -> Option<i64> {
-        let shard = self.shards.named(shard)?;
+        let shard = self.node.shards.named(shard)?;
         match shard.with_replica(|| shard.events(Offset(offset), 1))? {
             Ok(events) => events.first().map(|(_, event)| event.at_ms),
             Err(error) => {
@@ -182,13 +184,13 @@ impl EventSource for ShardEvents {
 
     fn growth(&self) -> ShardGrowth {
         let mut growth = ShardGrowth {
-            shards: Arc::clone(&self.shards),
+            shards: Arc::clone(&self.node.shards),
             scope: self.scope,
             watched: 0,
             heads: Vec::new(),
             duties: Vec::new(),
             exports: Vec::new(),
-            map: self.shards.current_map.watch(),
+            map: self.node.shards.current_map.watch(),
         };
         growth.watch_new();
         growth

@@ -67,8 +67,7 @@ impl PageRuleSink {
 
     async fn start(&self, since_ms: i64) -> Pipeline {
         let shards = Arc::clone(&self.node.shards);
-        let source = ShardEvents::new(Arc::clone(&shards), DestinationScope::Shared);
-        let source = Arc::new(source.with_vehicles(self.node.vehicles().clone()));
+        let source = Arc::new(ShardEvents::new(&self.node, DestinationScope::Shared));
         // The first alert would otherwise wait until the whole log is read.
         let logs = Arc::clone(&source);
         let search = move || {

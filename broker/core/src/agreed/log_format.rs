@@ -114,7 +114,7 @@ impl LogFormat {
     }
 
     /// Whether the log may already hold entries of `version`.
-    pub(crate) fn writes(&self, version: LogVersion) -> bool {
+    pub fn writes(&self, version: LogVersion) -> bool {
         let storage = self.storage.as_ref();
         storage.is_none_or(|storage| storage.version_written() >= version as u32)
     }
