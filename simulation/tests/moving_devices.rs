@@ -319,6 +319,26 @@ fn the_copy_in_the_former_shard_does_not_stand_in_for_a_new_shard_that_is_lost()
     cluster.end();
 }
 
+#[test]
+fn a_region_gets_no_shard_while_most_of_its_voters_are_down() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let layout = Layout::with_shares(&["ams"]).with_new_regions(&[LOST]);
+    let cluster = with_vans(&sim, layout, LOST).0.cluster;
+    [4, 5].into_iter().for_each(|id| cluster.crash(id));
+    pass(&sim, 10 * SECOND);
+    let node = cluster.node(1).unwrap();
+    let added = async move { node.cluster.regions.add_region(LOST).await };
+    let error = call(&sim, 1, added).unwrap_err().to_string();
+    assert!(error.contains("the nodes 4, 5 do not answer"), "{error}");
+
+    [4, 5].into_iter().for_each(|id| cluster.start(id));
+    pass(&sim, 10 * SECOND);
+    begin_move(&cluster, LOST);
+    wait_until_settled(&cluster, LOST);
+    cluster.end();
+}
+
 /// Adds a fence around the vans.
 fn add_depot(cluster: &Cluster) {
     let feature = r#"{"type":"Feature","id":"depot","properties":{"radius_m":100},

@@ -9,12 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
-use meridian_core::shards::CommandRefusal;
 use meridian_raft::OpenError;
 use meridian_shard::region_of;
 use tokio::sync::watch;
 
-use super::regions::{ConfiguredRegions, RegionShards};
+use super::regions::{ConfiguredRegions, NewShardError, RegionShards};
 use super::removal::Membership;
 
 /// Pause between two attempts to add a region.
@@ -28,7 +27,7 @@ enum NotAdded {
     #[error("this node has not received the current list of regions yet")]
     Behind,
     #[error(transparent)]
-    Refused(#[from] CommandRefusal),
+    Refused(#[from] NewShardError),
     #[error(transparent)]
     Storage(#[from] OpenError),
 }

@@ -15,7 +15,7 @@ use meridian_core::router::{MoveStage, SHARDS_MAX, ShardIndex, ShardMap, Shardin
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_raft::OpenGroupError;
+use meridian_raft::{OpenGroupError, PeerStatus};
 use meridian_shard::{MetaReply, MetaState, is_whole, log, region_of};
 use parking_lot::Mutex;
 
@@ -29,7 +29,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A voter of a new group founds it if the voters before it in the list have not. Each waits this
 /// much longer than the one before it.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
-/// A node may be given the leadership if a message of it arrived within this time.
+/// A node counts as present if a message of it arrived within this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one attempt to wait for commands on their way may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,6 +41,19 @@ const OPENING_MAX: usize = 8;
 pub(super) async fn is_drained(source: &Shard) -> bool {
     let drained = runtime::timeout(DRAIN_TIMEOUT, source.drained()).await;
     drained.is_ok_and(|drained| drained.is_ok())
+}
+
+/// Why a region or a part of one has got no shard.
+#[derive(Debug, thiserror::Error)]
+pub enum NewShardError {
+    /// Without a leader, the shard would delay all later moves, the backups and the copy of the log.
+    #[error(
+        "the new shard would have no majority, because of its voters, the nodes {0} do not \
+         answer: start them or remove them from the cluster, and try again"
+    )]
+    AbsentVoters(String),
+    #[error(transparent)]
+    Refused(#[from] CommandRefusal),
 }
 
 /// `sharding.regions` of this node.
@@ -326,13 +339,15 @@ impl RegionShards {
         let nodes = self.groups.meta.lock().nodes().clone();
         let at = shard.index.at() + 1;
         let wanted = self.placer.wanted(&nodes, at, &shard.name).leader;
-        let peers = self.groups.transport.peers();
-        let is_there = |id: NodeId| {
-            let peer = peers.iter().find(|peer| peer.node == id);
-            peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
-        };
         let stays = self.groups.is_alone || !self.groups.backend.changes_members();
-        stays || wanted.is_none_or(|wanted| wanted == self.groups.id || !is_there(wanted))
+        stays || wanted.is_none_or(|wanted| wanted == self.groups.id || !self.answers(wanted))
+    }
+
+    /// Whether `id` is this node, or another one that it has heard lately.
+    pub(super) fn answers(&self, id: NodeId) -> bool {
+        let is_heard = |peer: &PeerStatus| peer.connected && received_within(peer, SILENCE_TIMEOUT);
+        let peers = self.groups.transport.peers();
+        id == self.groups.id || peers.iter().any(|peer| peer.node == id && is_heard(peer))
     }
 
     /// Whether the log of `shard` has the settings of the cluster.
@@ -404,8 +419,8 @@ impl RegionShards {
     /// region is new. The call may be repeated.
     ///
     /// # Errors
-    /// [`CommandRefusal`].
-    pub async fn add_region(&self, name: &str) -> Result<bool, CommandRefusal> {
+    /// [`NewShardError`].
+    pub async fn add_region(&self, name: &str) -> Result<bool, NewShardError> {
         let founders = {
             let meta = self.groups.meta.lock();
             if meta.region(name).is_some() {
@@ -413,6 +428,7 @@ impl RegionShards {
             }
             self.founders(&meta, &meta.next_shard_of(name))
         };
+        self.check_majority(&founders)?;
         let entry = log::MetaEntry {
             add_region: Some(log::Region {
                 name: name.to_owned(),
@@ -423,7 +439,7 @@ impl RegionShards {
         };
         match self.groups.meta.change(entry).await? {
             MetaReply::Done => Ok(true),
-            _ => Err(CommandRefusal::Unavailable),
+            _ => Err(CommandRefusal::Unavailable.into()),
         }
     }
 
@@ -432,11 +448,13 @@ impl RegionShards {
     /// The call may be repeated while the move is under way, as far as this node knows.
     ///
     /// # Errors
-    /// [`CommandRefusal`].
-    pub async fn split_shard(&self, name: &str) -> Result<Option<log::Region>, CommandRefusal> {
+    /// [`NewShardError`].
+    pub async fn split_shard(&self, name: &str) -> Result<Option<log::Region>, NewShardError> {
         let Some(part) = self.groups.meta.lock().next_part(name) else {
             return Ok(None);
         };
+        let founders = self.founders(&self.groups.meta.lock(), &part.name);
+        self.check_majority(&founders)?;
         let split = self.groups.meta.update(|meta| {
             let next = meta.next_part(name);
             if next.is_none_or(|next| next.name != part.name) {
@@ -452,13 +470,22 @@ impl RegionShards {
         });
         match split.await? {
             Ok(MetaReply::Done) => Ok(Some(part)),
-            Ok(_) => Err(CommandRefusal::Unavailable),
+            Ok(_) => Err(CommandRefusal::Unavailable.into()),
             // The part has its shard by now. The next one would be a second split.
             Err(()) => {
                 let meta = self.groups.meta.lock();
                 let mut regions = meta.regions();
                 Ok(regions.find(|region| region.name == part.name).cloned())
             }
+        }
+    }
+
+    fn check_majority(&self, founders: &[log::ClusterNode]) -> Result<(), NewShardError> {
+        let absent = (founders.iter()).filter(|node| !self.answers(NodeId(node.id)));
+        let absent = Vec::from_iter(absent.map(|node| node.id.to_string()));
+        match absent.is_empty() || 2 * absent.len() < founders.len() {
+            true => Ok(()),
+            false => Err(NewShardError::AbsentVoters(absent.join(", "))),
         }
     }
 
