@@ -17,7 +17,7 @@ use meridian_base::runtime;
 use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
 use meridian_raft::{Storage, StoreMoment};
-use meridian_shard::{META_GROUP, fences_revision, label_of};
+use meridian_shard::{META_GROUP, fences_revision, label_of, log};
 use tokio::sync::mpsc;
 
 use crate::days::{KnownDays, send_groups};
@@ -48,8 +48,8 @@ pub enum ExportError {
     #[error("this node has no store")]
     NoStore,
     #[error(
-        "the shard of region {region} is being added, split or removed: try again when `meridian region list` shows it \
-         as settled"
+        "the data of region {region} are moving to another shard: try again in a moment; \
+         `meridian region list` shows the state"
     )]
     Moving { region: String },
     #[error("this node lacks entries of some shards: try again, or ask another node with --api")]
@@ -95,11 +95,12 @@ pub async fn export(
     // failure, the moment of this node fails with the same error.
     let written = storage.clone();
     let _failed = runtime::blocking(move || StoreMoment::prepare(&written)).await;
+    // Before the check, so that the end notices each move that begins after it.
+    let (groups, closing) = (group_names(node), closing_shards(node));
     if let Some(region) = moving_region(node) {
         return Err(ExportError::Moving { region });
     }
     let begun_ms = node.cluster.tracking.dispatch.clocks.now_ms();
-    let groups = group_names(node);
     let begin = || begin_parts(node, &storage, known.as_ref());
     let (own, remote, gaps) = match begin().await {
         // A shard that has just lost its majority seems to have a leader for a moment.
@@ -112,6 +113,7 @@ pub async fn export(
         paths,
         storage,
         groups,
+        closing,
         own,
         known,
         gaps,
@@ -143,13 +145,37 @@ fn group_names(node: &Node) -> Vec<String> {
     shards.chain([META_GROUP.to_owned()]).collect()
 }
 
-/// A region whose data are moving between shards, if there is one.
+/// A region whose data are moving between shards, if there is one. The steps after that may wait
+/// for an absent node or a consumer without a limit, and a restored cluster continues them.
 fn moving_region(node: &Node) -> Option<String> {
+    let changing = {
+        let meta = node.cluster.meta.lock();
+        let changing = (meta.regions()).filter(|region| !region.settled || region.removing);
+        Vec::from_iter(changing.map(|region| (region.clone(), meta.shards_after(region))))
+    };
+    let has_taken_back = |name: &String, region: &String| {
+        let shard = node.shards.named(name);
+        shard.is_some_and(|shard| shard.outline().taken_back().contains(region))
+    };
+    let has_moved = |(region, after): &&(log::Region, Vec<String>)| {
+        let Some(shard) = node.shards.named(&region.name) else {
+            return false;
+        };
+        match region.removing {
+            // An empty shard in the place of a missing one would not be closed.
+            true => !shard.is_down() && after.iter().all(|name| has_taken_back(name, &shard.name)),
+            false => shard.outline().is_open(),
+        }
+    };
+    let (moving, _) = changing.iter().find(|region| !has_moved(region))?;
+    Some(label_of(moving).to_owned())
+}
+
+/// The shards that are being removed.
+fn closing_shards(node: &Node) -> Vec<String> {
     let meta = node.cluster.meta.lock();
-    let mut moving = meta
-        .regions()
-        .filter(|region| !region.settled || region.removing);
-    moving.next().map(|region| label_of(region).to_owned())
+    let closing = meta.regions().filter(|region| region.removing);
+    closing.map(|region| region.name.clone()).collect()
 }
 
 /// Sends one backup. Blocks on the disk, and on the receiver.
@@ -159,6 +185,8 @@ struct Export {
     storage: Storage,
     /// The meta group and all shards, at the beginning.
     groups: Vec<String>,
+    /// The shards that were being removed then.
+    closing: Vec<String>,
     /// The shards that this node reads itself.
     own: Vec<String>,
     known: Option<KnownDays>,
@@ -213,7 +241,8 @@ impl Export {
                 "the replica of {empty} has moved to another node meanwhile: try again"
             )));
         }
-        if group_names(node) != self.groups || moving_region(node).is_some() {
+        let is_same = group_names(node) == self.groups && closing_shards(node) == self.closing;
+        if !is_same || moving_region(node).is_some() {
             return Err(io::Error::other(
                 "the shard of a region was added, split or removed meanwhile: try again",
             ));

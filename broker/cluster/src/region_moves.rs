@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::region_questions::has_sealed;
 use super::region_removal::Removals;
-use super::region_steps::{import, proposed, standings};
+use super::region_steps::{drop_region, import, proposed, standings};
 use super::regions::RegionShards;
 
 /// Interval between two rounds while a region is moving.
@@ -191,10 +191,7 @@ async fn wait_for_order(local: &RegionShards, region: &str) {
 
 async fn settle(local: &RegionShards, sources: &[&Shard], region: &str) -> Result<(), String> {
     for source in sources {
-        let drop = Body::DropRegion(log::DropRegion {
-            region: region.to_owned(),
-        });
-        proposed(source, drop).await?;
+        drop_region(source, region).await?;
     }
     let entry = log::MetaEntry {
         settle_region: region.to_owned(),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_base::runtime::join_all;
-use meridian_core::peers::received_within;
 use meridian_core::shards::{CommandRefusal, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -15,8 +14,6 @@ use super::region_questions::{export, progress};
 use super::regions::RegionShards;
 use super::requests::StandingCall;
 
-/// A node is waited for if a message of it arrived within this time.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to report its progress.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -29,13 +26,8 @@ pub(super) async fn standings(
     if members.is_empty() {
         members.push(local.groups.id);
     }
-    let peers = local.groups.transport.peers();
-    let is_there = |id: NodeId| {
-        let peer = peers.iter().find(|peer| peer.node == id);
-        peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
-    };
     let asked = members.into_iter().map(|id| {
-        let is_there = is_there(id);
+        let is_there = local.answers(id);
         async move {
             if id == local.groups.id {
                 return (id, Some(local.standing(region)));
@@ -77,6 +69,12 @@ pub(super) async fn import(
         part.returns = returns;
         proposed(shard, Body::ImportRegion(part)).await?;
     }
+}
+
+/// Deletes the copy of a region that has left `source`. A repetition changes nothing.
+pub(super) async fn drop_region(source: &Shard, region: &str) -> Result<(), String> {
+    let region = region.to_owned();
+    proposed(source, Body::DropRegion(log::DropRegion { region })).await
 }
 
 pub(super) async fn proposed(shard: &Shard, command: Body) -> Result<(), String> {

@@ -23,6 +23,7 @@ mod buckets;
 mod clusters;
 mod history;
 mod log;
+mod regions;
 mod schedule;
 
 const CONFIG: &str =

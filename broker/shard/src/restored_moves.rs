@@ -10,7 +10,7 @@ use crate::store::{Reads, Writes};
 use crate::{FenceCatalog, ShardState, keys, log, stored_outline};
 
 /// Lets `shard` show the moves in `map`. `is_open` tells whether the shard with a name has imported
-/// its region. Returns the regions that were sealed, for [`drop_moved`].
+/// its region. Returns the regions that were sealed or are settled, for [`drop_moved`].
 pub fn complete_moves(
     (shard, store): (&str, &dyn Reads),
     map: &log::ShardMap,
@@ -35,7 +35,8 @@ pub fn complete_moves(
                 roots: map.roots.clone(),
                 part: region.part.clone(),
             };
-            if is_source && regions.seal(seal, before.next_offset) {
+            // An older shard may have the seal, but not the drop, which no node repeats.
+            if is_source && (regions.seal(seal, before.next_offset) || region.settled) {
                 sealed.push(name.clone());
             }
         }
@@ -93,5 +94,16 @@ mod tests {
             let sealed = topics.map(|topic| state.is_topic_sealed(topic));
             assert_eq!(sealed, [!is_removed, true, false]);
         }
+        let mut to_drop = |map: &log::ShardMap| {
+            complete_moves(
+                ("default-0", &source.clone()),
+                map,
+                &|of| of == "open",
+                &mut source,
+            )
+        };
+        assert_eq!(to_drop(&map), [""; 0]);
+        map.regions[1].settled = true;
+        assert_eq!(to_drop(&map), ["open"]);
     }
 }

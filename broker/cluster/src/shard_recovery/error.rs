@@ -37,6 +37,12 @@ pub enum ShardRecoveryError {
     BackupMissesMove(String),
     #[error("another recovery has begun, or the best replica is another one now: try again")]
     Overtaken,
+    #[error(
+        "the shard is recovered, but takes no entries ({reason}), so it may still have an old copy \
+         of the devices of {region}: see `meridian cluster status`, and recover it again if it has \
+         no majority"
+    )]
+    KeepsCopy { region: String, reason: String },
     #[error("could not record the recovery: {0}; try again")]
     Record(#[from] CommandRefusal),
 }
@@ -49,9 +55,11 @@ impl OperationError for ShardRecoveryError {
             | Self::HasMajority(_)
             | Self::BackupMissesMove(_)
             | Self::Overtaken => OperationErrorKind::Conflict,
-            Self::NoMetaLeader | Self::Node { .. } | Self::LogFormat | Self::Record(_) => {
-                OperationErrorKind::Unavailable
-            }
+            Self::NoMetaLeader
+            | Self::Node { .. }
+            | Self::LogFormat
+            | Self::KeepsCopy { .. }
+            | Self::Record(_) => OperationErrorKind::Unavailable,
         }
     }
 }

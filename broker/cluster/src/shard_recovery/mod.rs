@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use error::ShardRecoveryError;
-use meridian_base::runtime::join_all;
+use meridian_base::runtime::{self, join_all};
 use meridian_core::agreed::LogVersion;
 use meridian_core::call::CallError;
 use meridian_core::shards::StateSource;
@@ -26,6 +26,7 @@ pub(crate) use own_replica::{answer, follow_records};
 pub use survey::ReplicaSurvey;
 
 use crate::other_nodes::OtherNodes;
+use crate::region_steps::drop_region;
 use crate::regions::RegionShards;
 use crate::requests::RecoveryCall;
 
@@ -33,6 +34,8 @@ use crate::requests::RecoveryCall;
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a node may take to describe its replica.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between two attempts to reach the leader of the recovered shard.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The folder into which a node reads a shard from a backup.
 #[must_use]
@@ -120,9 +123,32 @@ impl ShardRecovery<'_> {
             events_end: Some(events_end),
         };
         match self.ask(node, step, backup, STEP_TIMEOUT).await? {
-            Some(_) => Ok(()),
+            Some(_) => self.drop_moved_regions().await,
             None => Err(ShardRecoveryError::Overtaken),
         }
+    }
+
+    /// The recovered state may be from between the seal of a region and its drop. No erasure would
+    /// reach the devices of that region here.
+    async fn drop_moved_regions(&self) -> Result<(), ShardRecoveryError> {
+        let groups = &self.regions.groups;
+        let moved = {
+            let meta = groups.meta.lock();
+            let settled = meta.regions().filter(|region| region.settled);
+            let moved = settled.filter(|region| region.sources.iter().any(|of| of == self.shard));
+            Vec::from_iter(moved.map(|region| region.name.clone()))
+        };
+        let shard = groups.shards.named(self.shard);
+        let shard = shard.ok_or_else(|| ShardRecoveryError::UnknownShard(self.shard.to_owned()))?;
+        let deadline = runtime::now() + STEP_TIMEOUT;
+        for region in moved {
+            let dropped =
+                runtime::retry_until(deadline, RETRY_DELAY, || drop_region(shard, &region));
+            if let Err(reason) = dropped.await {
+                return Err(ShardRecoveryError::KeepsCopy { region, reason });
+            }
+        }
+        Ok(())
     }
 
     async fn ask_all(
