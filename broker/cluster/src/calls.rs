@@ -157,7 +157,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         Body::TraceClients(asked) => {
             v1::TraceClients::write_result(clients.trace_clients(asked).map_err(refusal))
         }
-        Body::SlowClients(ask) => SlowClientsCall::write_reply(sessions.slow_clients(&ask)),
+        Body::SlowClients(ask) => SlowClientsCall::write_reply(sessions.slow_clients(ask).await),
         Body::Subscriptions(ask) => SubscriptionsCall::write_reply(sessions.subscribed(ask).await),
         Body::Activity(_) => ActivityCall::write_reply(node.activity.report()),
         Body::Audit(limit) => AuditCall::write_reply(audit_entries(node, None, limit)),

@@ -54,7 +54,13 @@ pub struct SessionSearch {
 
 impl SessionSearch {
     /// The ids of the first clients of this node that read too slowly, in order.
-    pub fn slow_clients(&self, asked: &v1::SearchSlowClients) -> v1::NameList {
+    pub async fn slow_clients(&self, asked: v1::SearchSlowClients) -> v1::NameList {
+        // A search locks each mailbox, which must not delay the log in the thread of the shards.
+        let search = self.clone();
+        runtime::blocking(move || search.first_slow_clients(&asked)).await
+    }
+
+    fn first_slow_clients(&self, asked: &v1::SearchSlowClients) -> v1::NameList {
         let mut sessions = self.registry.all();
         sessions.retain(|session| {
             *session.client_id > *asked.after

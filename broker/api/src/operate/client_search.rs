@@ -104,7 +104,7 @@ impl ClientQuery<'_> {
             after: self.after.to_owned(),
             limit: u32::try_from(count).unwrap_or(u32::MAX),
         };
-        let mut found = vec![node.cluster.sessions.slow_clients(&asked)];
+        let mut found = vec![node.cluster.sessions.slow_clients(asked.clone()).await];
         if self.has_details {
             let peers = &node.broker.dispatch.peers;
             let answers = peers.call_all(SlowClientsCall(asked), ANSWER_TIMEOUT).await;
