@@ -26,7 +26,7 @@ use utoipa::ToSchema;
 const FIXES_MAX: usize = 50;
 /// Parts of the history, each with a lock of its own, so that fixes seldom wait for each other.
 const PARTS: usize = 16;
-/// Devices of one part, about 2 KB each. Beyond this number, the device of the part that has been
+/// Devices of one part, up to 3 KB each. Beyond this number, the device of the part that has been
 /// silent for longest is dropped.
 const PART_DEVICES_MAX: usize = 1_875;
 /// A device that a job has asked for counts as active for this time, milliseconds.
@@ -127,6 +127,11 @@ impl DeviceHistory {
             self.known.pass(&oldest);
             self.regions[0].1 -= 1;
             self.regions.retain(|(_, count)| *count > 0);
+        }
+        // Doubling would end at 64 entries.
+        if self.entries.len() == self.entries.capacity() {
+            let len = self.entries.len();
+            self.entries.reserve_exact(len.clamp(1, FIXES_MAX - len));
         }
         self.entries.push_back(entry);
         match self.regions.last_mut() {
