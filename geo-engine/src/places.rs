@@ -98,12 +98,13 @@ impl Places {
     }
 
     /// The `max` devices nearest to `at` and within `radius_m`, with their distances in metres.
-    /// Sorted by distance, then by name.
+    /// Sorted by distance, then by name. Only devices that pass `counts` count.
     pub(crate) fn nearest(
         &self,
         at: Coordinate,
         radius_m: f64,
         max: usize,
+        counts: impl Fn(f64, &str) -> bool,
     ) -> Vec<(f64, &Arc<str>)> {
         // The farthest one first. The bits of positive numbers are in the order of the numbers.
         let mut found: BinaryHeap<(u64, &Arc<str>)> = BinaryHeap::new();
@@ -126,15 +127,12 @@ impl Places {
                     last = (place, distance_m(at, place));
                 }
                 let next = (last.1.to_bits(), device);
-                if last.1 > radius_m {
-                    continue;
-                }
-                if found.len() < max {
+                let is_nearer = found.len() < max || found.peek().is_some_and(|far| next < *far);
+                if last.1 <= radius_m && is_nearer && counts(last.1, device) {
                     found.push(next);
-                } else if let Some(mut farthest) = found.peek_mut()
-                    && next < *farthest
-                {
-                    *farthest = next;
+                    if found.len() > max {
+                        found.pop();
+                    }
                 }
             }
         }
@@ -269,7 +267,7 @@ mod tests {
             let around: BTreeSet<_> = places.around(at, radius_m).map(|(_, name)| name).collect();
             prop_assert!(near.iter().all(|(_, name)| around.contains(name)));
             near.truncate(max);
-            prop_assert_eq!(places.nearest(at, radius_m, max), near);
+            prop_assert_eq!(places.nearest(at, radius_m, max, |_, _| true), near);
         }
     }
 }

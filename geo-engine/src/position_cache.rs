@@ -311,29 +311,34 @@ impl PositionCache {
     /// The devices within `radius_m` of `at`, nearest first, and at most `max` of them.
     #[must_use]
     pub fn within(&self, at: Coordinate, radius_m: f64, max: usize) -> Vec<Located> {
-        self.within_among(&KeySelection::ALL, at, radius_m, max)
+        self.within_among(&KeySelection::ALL, (at, radius_m), max, |_, _, _| true)
     }
 
-    /// Like [`PositionCache::within`], among the selected keys. The search by place goes on only
-    /// while it is cheaper than a look at each of these keys.
+    /// Like [`PositionCache::within`], among the selected keys for whose distance, key and region
+    /// `counts` returns true. The search by place goes on only while it is cheaper than a look at
+    /// each of the selected keys.
     #[must_use]
     pub fn within_among(
         &self,
         keys: &KeySelection,
-        at: Coordinate,
-        radius_m: f64,
+        (at, radius_m): (Coordinate, f64),
         max: usize,
+        counts: impl Fn(f64, &str, &str) -> bool,
     ) -> Vec<Located> {
+        let counts = |away_m: f64, key: &str| counts(away_m, key, &self.entries[key].region);
         let mut count = max;
         let found = loop {
             let own = || self.keys_among(keys, "");
             if !keys.has_all() && own().nth(count.max(ONE_BY_ONE_MAX)).is_none() {
                 let all = own().map(|key| (distance_m(at, self.entries[&**key].fix.at), key));
-                let mut found = Vec::from_iter(all.filter(|(away_m, _)| *away_m <= radius_m));
+                let near = all.filter(|(away_m, key)| *away_m <= radius_m && counts(*away_m, key));
+                let mut found = Vec::from_iter(near);
                 found.sort_by(|a, b| a.0.total_cmp(&b.0));
                 break found;
             }
-            let mut found = self.places.nearest(at, radius_m, count);
+            // Other keys count here, so that the search ends after `count` of them.
+            let fills = |away_m, key: &str| !keys.has(key) || counts(away_m, key);
+            let mut found = self.places.nearest(at, radius_m, count, fills);
             let are_all = found.len() < count;
             found.retain(|(_, key)| keys.has(key));
             if are_all || found.len() >= max {
@@ -536,7 +541,7 @@ mod tests {
             let all = cache.nearest(center, usize::MAX).into_iter();
             let expected = all.filter(|one| keys.has(&one.device)).take(5);
             assert!(
-                expected.eq(cache.within_among(&keys, center, 1e6, 5)),
+                expected.eq(cache.within_among(&keys, (center, 1e6), 5, |_, _, _| true)),
                 "{tenant}"
             );
         }

@@ -332,6 +332,13 @@ fn shown(
     shown
 }
 
+/// Whether `shard` can have a device of the caller's `regions`.
+fn may_see_any(node: &Node, shard: &Shard, regions: Option<&v1::CallerRegions>) -> bool {
+    let map = node.shards.map();
+    let may_have = |region: &String| map.may_have_region(shard.index, region);
+    regions.is_some_and(|regions| regions.has_all || regions.names.iter().any(may_have))
+}
+
 impl ShardQuery for v1::NearestPositionsQuery {
     const NAME: &'static str = "api_nearest_positions";
     type Answer = v1::PositionList;
@@ -340,16 +347,23 @@ impl ShardQuery for v1::NearestPositionsQuery {
         let (center, wanted) = (place_of(self.center)?, count_of(self.count));
         let radius_m = self.radius_m.unwrap_or(f64::INFINITY);
         let after = (self.after_distance_m).map(|distance_m| (distance_m, &*self.after_key));
-        let mut count = wanted;
-        let keys = keys_of_caller(node, self.regions.as_ref());
+        let regions = self.regions.as_ref();
+        if !may_see_any(node, shard, regions) {
+            return Ok(v1::PositionList::default());
+        }
+        let (keys, map, mut count) = (keys_of_caller(node, regions), node.shards.map(), wanted);
+        let counts = |away_m: f64, key: &str, region: &str| {
+            let is_later =
+                |(last_m, last): (f64, &str)| away_m.total_cmp(&last_m).then(key.cmp(last)).is_gt();
+            after.is_none_or(is_later)
+                && sees(regions, region)
+                && !map.has_left(shard.index, region, device_name(key))
+        };
         loop {
             let state = shard.replica().ok_or(AnswerError::NoReplica)?;
-            let mut found = state
-                .positions()
-                .within_among(&keys, center, radius_m, count);
+            let found = (state.positions()).within_among(&keys, (center, radius_m), count, counts);
             let are_all = found.len() < count;
-            found.retain(|located| after.is_none_or(|last| by_distance(located, last).is_gt()));
-            let choice = (self.regions.as_ref(), wanted);
+            let choice = (regions, wanted);
             let positions = shown((node, shard, &*state), found, choice);
             if are_all || count_staying(&positions) == wanted {
                 let more_after = None;
@@ -358,7 +372,7 @@ impl ShardQuery for v1::NearestPositionsQuery {
                     more_after,
                 });
             }
-            // Some of them are on earlier pages, or in regions that the caller does not see.
+            // Some of them are on their way to other shards.
             count = count.saturating_mul(4);
         }
     }
