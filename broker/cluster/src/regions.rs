@@ -46,7 +46,7 @@ pub(super) async fn is_drained(source: &Shard) -> bool {
 /// Why a region or a part of one has got no shard.
 #[derive(Debug, thiserror::Error)]
 pub enum NewShardError {
-    /// Without a leader, the shard would delay all later moves, the backups and the copy of the log.
+    /// Without a leader, the shard would stop later moves, backups and the copy of the log.
     #[error(
         "the new shard would have no majority, because of its voters, the nodes {0} do not \
          answer: start them or remove them from the cluster, and try again"
@@ -454,7 +454,10 @@ impl RegionShards {
             return Ok(None);
         };
         let founders = self.founders(&self.groups.meta.lock(), &part.name);
-        self.check_majority(&founders)?;
+        // A part that is recorded has its founders.
+        if part.founders.is_empty() {
+            self.check_majority(&founders)?;
+        }
         let split = self.groups.meta.update(|meta| {
             let next = meta.next_part(name);
             if next.is_none_or(|next| next.name != part.name) {

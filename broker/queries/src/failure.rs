@@ -32,9 +32,9 @@ pub enum QueryFailure {
     #[error("a part of the data is on other nodes, which have not answered: try again")]
     Unanswered,
     #[error(
-        "the request needs the shard {shard}, which has no majority or takes part in a slow move of \
-         a region (see `meridian cluster status` and `meridian region list`): try again later, or \
-         ask only for other regions"
+        "the request needs the shard {shard}, which has no majority or takes part in a slow move \
+         of a region (see `meridian cluster status` and `meridian region list`): try again later, \
+         or ask only for other regions"
     )]
     Missing { shard: String },
 }

@@ -48,7 +48,8 @@ pub(super) fn awaited_shard<'a>(
         }
     };
     let former = former_shards(&node.shards, shard);
-    former.into_iter().find_map(awaited)
+    // A region that is lost must not stop the events of another one.
+    (former.into_iter().filter(|former| !former.is_down())).find_map(awaited)
 }
 
 /// Logs the seals that a sink with a shared destination has passed on this node.

@@ -52,7 +52,8 @@ fn a_backup_is_made_while_a_move_waits_for_a_stopped_node_and_the_restored_clust
 
 #[test]
 fn a_backup_is_made_while_a_removal_waits_for_a_consumer_who_loses_nothing_by_the_restoration() {
-    let mut node = Broker::start(CONFIG);
+    // The long queues of `CONFIG` would take a copy of the backlog, so the removal would not wait.
+    let mut node = Broker::start("");
     add_region(&node, "oulu");
     node.until("the move", || region(&node, "oulu")["settled"] == true);
     away(&node, "slow").subscribe(&["gps/oulu/+/note"], QoS::AtLeastOnce);
