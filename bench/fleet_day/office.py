@@ -1,7 +1,7 @@
 """The phase `office`: operators and dispatchers use the API while the fleet drives.
 
 Each kind of work has a row of its own, so that the table shows which one delays the devices. The
-fences, the access rule and the leaders stay for the later phases.
+fences, the access rule, the leaders and the split shards stay for the later phases.
 """
 
 import concurrent.futures
@@ -20,6 +20,7 @@ from fleet_day.timeline import Timeline
 ROUNDS, ROUND_S = 3, 4
 # Longest wait for one answer.
 ANSWER_S = 300
+POLL_S = 0.1
 READ_BYTES = 1 << 20
 DEPOT = {"type": "Point", "coordinates": [-3.75, 40.2]}
 
@@ -88,6 +89,14 @@ class Office:
     def backup(self, _turn: int) -> None:
         self.call("POST", "backup", {})
 
+    def split(self, turn: int) -> None:
+        self.call("POST", f"shards/r{turn % REGIONS}/split")
+        deadline = time.monotonic() + ANSWER_S
+        while not all(part["settled"] for part in json.loads(self.call("GET", "regions"))["data"]):
+            if time.monotonic() > deadline:
+                sys.exit(f"the split of r{turn % REGIONS} has not ended within {ANSWER_S} s")
+            time.sleep(POLL_S)
+
 
 WORKS: dict[str, Callable[[Office, int], None]] = {
     "fence": Office.fence,
@@ -99,6 +108,7 @@ WORKS: dict[str, Callable[[Office, int], None]] = {
     "leader-transfer": Office.leader_transfer,
     "replica-comparison": Office.replica_comparison,
     "backup": Office.backup,
+    "split": Office.split,
 }
 
 

@@ -25,6 +25,7 @@ mod unsaved;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 pub use absence::Absence;
@@ -54,6 +55,7 @@ use crate::distance::distance_m;
 use crate::driving::DrivingRules;
 use crate::fence_index::FenceIndex;
 use crate::fix::Fix;
+use crate::key_selection::KeySelection;
 use crate::movement::{Settings, StopRules};
 use crate::position_cache::PositionCache;
 use crate::presence::PresenceRules;
@@ -132,6 +134,8 @@ pub struct GeoEngine {
     released: BTreeMap<Box<str>, Released>,
     /// The devices in `released` whose state is still here. The others stay there for ever.
     leaving: BTreeSet<Box<str>>,
+    /// Number of the `devices` that have come from another shard.
+    arrived: usize,
     /// The nodes in the devices' carriers.
     runs: Runs,
     proximity: Option<Proximity>,
@@ -167,6 +171,7 @@ impl GeoEngine {
             unplaced: BTreeMap::new(),
             released: BTreeMap::new(),
             leaving: BTreeSet::new(),
+            arrived: 0,
             runs: Runs::default(),
             proximity: None,
             fence_change: None,
@@ -247,6 +252,27 @@ impl GeoEngine {
         let placed = placed.map(|(name, tracked)| (&**name, &*tracked.device.region));
         let unplaced = self.unplaced.iter();
         placed.chain(unplaced.map(|(name, device)| (&**name, &*device.region)))
+    }
+
+    /// Like [`GeoEngine::devices`], but sorted by key, and only those after the key `after`.
+    pub fn devices_after<'a>(&'a self, after: &str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let placed = self.positions.keys_among(&KeySelection::ALL, after);
+        let placed = placed.filter_map(|key| Some((&**key, self.region_of(key)?)));
+        let later = (Bound::Excluded(after), Bound::Unbounded);
+        let unplaced = self.unplaced.range::<str, _>(later);
+        let unplaced = unplaced.map(|(key, device)| (&**key, &*device.region));
+        let (mut placed, mut unplaced) = (placed.peekable(), unplaced.peekable());
+        std::iter::from_fn(move || {
+            let is_first = |next: &(&str, &str)| placed.peek().is_none_or(|other| next < other);
+            unplaced.next_if(is_first).or_else(|| placed.next())
+        })
+    }
+
+    /// The region of a device's last message.
+    #[must_use]
+    pub fn region_of_message(&self, device: &str) -> Option<&str> {
+        let unplaced = || Some(&*self.unplaced.get(device)?.region);
+        self.region_of(device).or_else(unplaced)
     }
 
     /// The last accepted fix of a device.
@@ -349,6 +375,18 @@ impl GeoEngine {
         }
     }
 
+    /// Sets aside each device for whose key and region `has_left` returns true.
+    pub fn set_aside_where(&mut self, has_left: impl Fn(&str, &str) -> bool) {
+        for (device, tracked) in &mut self.devices {
+            if has_left(device, &tracked.device.region) {
+                tracked.is_aside = true;
+                if let Some(proximity) = &mut self.proximity {
+                    proximity.remove(device);
+                }
+            }
+        }
+    }
+
     /// Number of devices.
     #[must_use]
     pub fn device_count(&self) -> usize {
@@ -413,6 +451,7 @@ impl GeoEngine {
         let state = TrackedDevice::from_bytes(bytes)?;
         self.positions.put(device, &state.region, &state.last);
         self.runs.add(state.presence.carriers());
+        self.arrived += usize::from(state.moves > 0);
         if let Some(proximity) = &mut self.proximity {
             proximity.put(device, &state.region, state.reported);
         }

@@ -114,6 +114,8 @@ pub(crate) struct FixArrival<'a> {
     pub(crate) change: Option<&'a PendingFenceChange>,
     /// See [`GeoEngine::report_every_exit`](crate::GeoEngine::report_every_exit).
     pub(crate) reports_every_exit: bool,
+    /// See [`GeoEngine::infer_unseen`](crate::GeoEngine::infer_unseen).
+    pub(crate) infers_unseen: bool,
     /// Set if no fix has come, and the device is assumed to be where it was.
     pub(crate) silence: Option<DeviceSilence>,
 }
@@ -186,7 +188,10 @@ fn enter(
 ) -> Visit {
     let FixArrival { fix, previous, .. } = arrival;
     // The device was already there when the fence was added or changed.
-    let was_at = |previous: &Fix| fence.is_judged_by(previous) && fence.contains(previous.at);
+    let was_at = |previous: &Fix| {
+        let was_active = fence.is_active(previous.ts_ms) || !arrival.infers_unseen;
+        was_active && fence.is_judged_by(previous) && fence.contains(previous.at)
+    };
     let was_there = visit.is_none() && arrival.change.is_some() && previous.is_some_and(was_at);
     let mut visit = visit.unwrap_or_else(|| Visit::of(fence));
     visit.count_contradiction(fence, arrival);

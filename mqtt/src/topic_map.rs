@@ -190,6 +190,11 @@ impl<V> TopicMap<V> {
         self.names.iter().map(|key| (&key.0, &*self.values[&key.0]))
     }
 
+    /// All topics, in the order of levels. Unlike [`Self::iter`], it looks up no value.
+    pub fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.names.iter().map(|key| &key.0)
+    }
+
     /// Calls `visit` for every topic that `filter` matches, in the order of levels, until it
     /// breaks.
     pub fn try_for_each_match<B>(

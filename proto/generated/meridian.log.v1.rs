@@ -1821,6 +1821,9 @@ pub struct StateRecord {
 pub struct DropRegion {
     #[prost(string, tag = "1")]
     pub region: ::prost::alloc::string::String,
+    /// Format 7: if there are any, only the records with these keys of `StateRecord` are deleted.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// Seals the region of this shard, because the shard is to be removed. Has no effect if the shard
 /// still holds anything.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_core::router::MoveStage;
+use meridian_core::shards::Shard;
 use meridian_mqtt::packet::{Packet, PacketId, Publish, QoS};
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::layout::Layout;
-use meridian_simulation::sim::{CLIENTS, SECOND, Sim, SimRuntime};
+use meridian_simulation::sim::{CLIENTS, MS, SECOND, Sim, SimRuntime};
 
 use crate::support::failovers::{call, wait};
 use crate::support::{WAIT_MAX, environment_with};
@@ -175,4 +176,59 @@ fn a_session_that_has_subscribed_during_the_move_gets_the_rest_in_its_next_conne
     let last = last_statuses(&environment, reader);
     assert_eq!(last, [("old".into(), VANS)]);
     environment.cluster.end();
+}
+
+/// Publishes at QoS 1, and returns whether the PUBACK has come.
+async fn is_acknowledged(sim: &Sim, client: &mut Client, level: &str, payload: &str) -> bool {
+    let (topic, id) = (format!("gps/{REGION}/van-1/{level}"), PacketId::new(1));
+    let publish = publish_packet(&topic, payload, QoS::AtLeastOnce, false, id, false);
+    client.send(&publish);
+    let answer = client.receive(sim.now() + WAIT_MAX).await;
+    matches!(answer, Received::Packet(Packet::PubAck(_)))
+}
+
+#[test]
+fn a_publisher_waits_for_a_long_import_and_the_former_shards_drop_all_parts() {
+    let fix = |second: u32| format!(r#"{{"ts":176400000{second},"lat":50,"lon":25}}"#);
+    for level in ["note", "position"] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let layout = Layout::with_region("eu").with_new_regions(&[REGION]);
+        let environment = environment_with(&sim, layout);
+        publish_statuses(&environment, "x".repeat(40_000).leak());
+        let (cluster, of_van) = (Arc::clone(&environment.cluster), environment.clone());
+        let mut van = call(&sim, CLIENTS, async move {
+            let opened = Client::open(&of_van, 2, connect_packet("van", true, 0, None)).await;
+            let mut van = opened.expect("the node serves").0;
+            assert!(is_acknowledged(&of_van.cluster.sim, &mut van, "position", &fix(0)).await);
+            van
+        });
+        (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, 20 * MS));
+        move_region(&environment, MoveStage::Opened);
+        let node = cluster.node(2).unwrap();
+        let sealed = |shard: &Shard| shard.outline().sealed_at(REGION).is_some();
+        let sources = node
+            .shards
+            .iter()
+            .filter(|it| it.name.starts_with("default"));
+        let sources = Vec::from_iter(sources);
+        assert!(wait(&sim, WAIT_MAX, || sources.iter().copied().all(sealed)));
+        (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, 400 * MS));
+
+        let (begun, clock) = (sim.now(), Arc::clone(&sim));
+        let publish = async move { is_acknowledged(&clock, &mut van, level, &fix(1)).await };
+        assert!(call(&sim, CLIENTS, publish), "{level}");
+        assert!(sim.now() - begun > 6 * SECOND, "the import was too quick");
+
+        (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, MS));
+        pass_seconds(&sim, 10);
+        let count = |shard: &Shard| shard.replica().unwrap().contents().retained;
+        assert!(sources.iter().all(|source| count(source) == 0));
+        // The last one is the position of the van.
+        assert_eq!(
+            count(node.shards.named(REGION).unwrap()),
+            u64::from(VANS) + 1
+        );
+        cluster.end();
+    }
 }

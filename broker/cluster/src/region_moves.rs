@@ -191,7 +191,7 @@ async fn wait_for_order(local: &RegionShards, region: &str) {
 
 async fn settle(local: &RegionShards, sources: &[&Shard], region: &str) -> Result<(), String> {
     for source in sources {
-        drop_region(source, region).await?;
+        drop_region(local, source, region).await?;
     }
     let entry = log::MetaEntry {
         settle_region: region.to_owned(),

@@ -107,7 +107,7 @@ struct RegionExport;
 
 impl Question for RegionExport {
     const NAME: &'static str = "region_export";
-    // Each part sorts the devices of the region.
+    // A part may sort the retained topics of the region.
     const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
     type Query = v1::RegionExportQuery;
     type Answer = log::ImportRegion;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_base::runtime::join_all;
+use meridian_core::agreed::LogVersion;
 use meridian_core::shards::{CommandRefusal, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
@@ -72,9 +73,31 @@ pub(super) async fn import(
 }
 
 /// Deletes the copy of a region that has left `source`. A repetition changes nothing.
-pub(super) async fn drop_region(source: &Shard, region: &str) -> Result<(), String> {
-    let region = region.to_owned();
-    proposed(source, Body::DropRegion(log::DropRegion { region })).await
+pub(super) async fn drop_region(
+    local: &RegionShards,
+    source: &Shard,
+    region: &str,
+) -> Result<(), String> {
+    let drop = |keys| {
+        let region = region.to_owned();
+        proposed(source, Body::DropRegion(log::DropRegion { region, keys }))
+    };
+    // One entry for a large region would stop all shards of each replica for seconds.
+    let mut query = v1::RegionExportQuery {
+        region: region.to_owned(),
+        ..Default::default()
+    };
+    let format = &local.replicas.tracking.log_format;
+    loop {
+        let part = export(&local.groups.shards, source, query.clone()).await;
+        let part = part.map_err(|error| error.to_string())?;
+        let keys = Vec::from_iter(part.records.into_iter().map(|record| record.key));
+        match keys.last().filter(|_| !part.complete) {
+            Some(last) if format.may_write(LogVersion::V7).await => query.after = last.clone(),
+            _ => return drop(Vec::new()).await,
+        }
+        drop(keys).await?;
+    }
 }
 
 pub(super) async fn proposed(shard: &Shard, command: Body) -> Result<(), String> {

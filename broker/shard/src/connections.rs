@@ -70,10 +70,6 @@ impl Connections {
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &log::Connection> {
-        self.0.values()
-    }
-
     pub(crate) fn after(
         &self,
         client_id: &str,

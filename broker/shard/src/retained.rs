@@ -330,30 +330,24 @@ impl RetainedMessages {
         }
     }
 
-    /// The retained messages of the topics for which `is_selected` returns true, sorted by the
-    /// bytes of the topic.
-    pub(crate) fn sorted(&self, is_selected: impl Fn(&str) -> bool) -> Vec<(&str, &log::Retained)> {
-        let all = self.iter();
-        let mut found: Vec<(&str, &log::Retained)> = all
-            .map(|(topic, retained)| (topic.as_str(), retained))
-            .filter(|(topic, _)| is_selected(topic))
-            .collect();
-        found.sort_unstable_by_key(|(topic, _)| *topic);
+    /// The topics for which `is_selected` returns true, sorted by their bytes.
+    pub(crate) fn sorted_topics(&self, is_selected: impl Fn(&str) -> bool) -> Vec<&str> {
+        let all = self.by_topic.topics().map(TopicName::as_str);
+        let mut found = Vec::from_iter(all.filter(|topic| is_selected(topic)));
+        // The order of the levels is nearly this one, and a stable sort makes use of that.
+        found.sort();
         found
     }
 
     /// Stops counting and expiring the messages of the topics for which `is_selected` returns true:
     /// another shard does both from now on.
     pub(crate) fn leave_where(&mut self, is_selected: impl Fn(&str) -> bool) {
-        let mut left = Vec::new();
-        for (topic, retained) in self.iter() {
-            if is_selected(topic.as_str()) {
-                left.push((topic.clone(), retained.clone()));
-            }
+        // This way, the counters can change while the messages are borrowed.
+        let all = std::mem::take(&mut self.by_topic);
+        for topic in all.topics().filter(|topic| is_selected(topic.as_str())) {
+            self.forget(topic, all.get(topic.as_str()).map(|known| &known.retained));
         }
-        for (topic, retained) in left {
-            self.forget(&topic, Some(&retained));
-        }
+        self.by_topic = all;
     }
 
     /// Deletes the messages of the topics for which `is_selected` returns true. These topics have
@@ -363,16 +357,18 @@ impl RetainedMessages {
         is_selected: impl Fn(&str) -> bool,
         writes: &mut dyn Writes,
     ) {
-        let gone: Vec<String> = self
-            .sorted(is_selected)
-            .into_iter()
-            .map(|(topic, _)| topic.to_owned())
-            .collect();
+        let gone = self.sorted_topics(is_selected).into_iter();
+        let gone = Vec::from_iter(gone.map(str::to_owned));
         for topic in gone {
-            if let Some(name) = topic_name(&topic) {
-                self.by_topic.remove(&name);
-                writes.delete(&keys::named(keys::RETAINED, &topic));
-            }
+            self.remove_left(&topic, writes);
+        }
+    }
+
+    /// Deletes the message of a topic that has left the shard, and so is not counted.
+    pub(crate) fn remove_left(&mut self, topic: &str, writes: &mut dyn Writes) {
+        if let Some(name) = topic_name(topic) {
+            self.by_topic.remove(&name);
+            writes.delete(&keys::named(keys::RETAINED, topic));
         }
     }
 

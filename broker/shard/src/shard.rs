@@ -307,10 +307,7 @@ impl ShardState {
             Body::MoveSinkCursors(moved) => self.move_sink_cursors(moved),
             Body::SealRegion(seal) => self.seal_region(seal),
             Body::ImportRegion(import) => self.import_region(import, writes, effects),
-            Body::DropRegion(drop) => {
-                self.drop_region(&drop.region, writes);
-                Reply::Done
-            }
+            Body::DropRegion(drop) => self.drop_records(&drop, writes),
             Body::CloseRegion(close) => self.close_region(close),
             Body::DevicesLeft(left) => self.devices_left(&left, writes),
             Body::Choose(choose) => {

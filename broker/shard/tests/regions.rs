@@ -1,6 +1,7 @@
 //! A region gets its own shard: the commands that the old shard rejects, and the state in the new
 //! one.
 
+use meridian_geo_engine::StopRules;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self, event};
 use meridian_shard::{
@@ -97,7 +98,10 @@ impl Shard {
 
     fn drop_region(&mut self, region: &str) {
         let region = region.to_owned();
-        let dropped = self.apply(Body::DropRegion(log::DropRegion { region }));
+        let dropped = self.apply(Body::DropRegion(log::DropRegion {
+            region,
+            keys: Vec::new(),
+        }));
         assert_eq!(dropped, Reply::Done);
     }
 
@@ -406,6 +410,54 @@ fn half_of_the_devices_move_to_another_shard_and_the_others_stay() {
         assert_eq!(refused, has_moved);
     }
     assert!((4..17).contains(&moved), "{moved} of 20");
+}
+
+#[test]
+fn small_parts_have_the_records_of_a_whole_export_and_are_dropped_like_it() {
+    let [mut whole, mut parts] = [(); 2].map(|()| Shard::new("default-0"));
+    for shard in [&mut whole, &mut parts] {
+        // With these rules, a message without a position gives its device a state.
+        let StopRules { radius_m, after_ms } = StopRules::default();
+        let stops = Some(log::StopRules { radius_m, after_ms });
+        let settings = *shard.state.settings();
+        shard.apply(Body::Settings(log::Settings { stops, ..settings }));
+        for (region, device) in [("hel", "a"), ("osl", "b"), ("hel", "c"), ("hel", "c-1")] {
+            shard.fix(region, device, IN);
+            let status = publish(&format!("gps/{region}/{device}/status"), None);
+            shard.apply_from(connection(1), status);
+        }
+        let alarm_only = log::Fixes {
+            device: "b-1".to_owned(),
+            region: "hel".to_owned(),
+            statuses: vec![log::Status {
+                alarm: Some("sos".to_owned()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        shard.apply(Body::Fixes(Box::new(alarm_only)));
+        shard.seal("hel");
+    }
+    let records = whole.state.export("hel", &[], usize::MAX).records;
+    let devices = records.iter().filter_map(|it| it.key.strip_prefix(b"d/"));
+    assert!(devices.eq(["a", "b-1", "c", "c-1"].map(str::as_bytes)));
+    let mut after = &[][..];
+    for record in &records {
+        let part = parts.state.export("hel", after, 0);
+        assert_eq!(part.records, std::slice::from_ref(record));
+        after = &record.key;
+        parts.apply(Body::DropRegion(log::DropRegion {
+            region: "hel".to_owned(),
+            keys: vec![
+                record.key.clone(),
+                "d/b".into(),
+                "r/gps/osl/b/status".into(),
+            ],
+        }));
+    }
+    whole.drop_region("hel");
+    assert_eq!(parts.state.contents(), whole.state.contents());
+    assert_eq!(parts.state.contents().devices, 1);
 }
 
 #[test]

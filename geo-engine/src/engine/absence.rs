@@ -262,6 +262,7 @@ impl GeoEngine {
     /// Forgets the connections and the silences of a state that has left the engine.
     pub(super) fn unlist(&mut self, device: &str, tracked: &Tracked) {
         self.runs.remove(tracked.device.presence.carriers());
+        self.arrived -= usize::from(tracked.device.moves > 0);
         for (silent, noted_ms) in self.silences.0.iter_mut().zip(tracked.noted) {
             if let Some(noted_ms) = noted_ms {
                 silent.remove(&(noted_ms, device.into()));

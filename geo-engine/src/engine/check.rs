@@ -36,6 +36,8 @@ impl GeoEngine {
             self.devices.len() + leaving,
             "devices with a position"
         );
+        let arrived = self.devices.values().filter(|it| it.device.moves > 0);
+        assert_eq!(self.arrived, arrived.count(), "devices from other shards");
         assert_eq!(self.runs, runs, "the nodes of the devices' connections");
         self.check_proximity();
     }

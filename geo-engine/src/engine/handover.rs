@@ -124,8 +124,7 @@ impl GeoEngine {
     /// Whether a device of this engine has ever changed its shard.
     #[must_use]
     pub fn has_moved_devices(&self) -> bool {
-        let mut devices = self.devices.values();
-        !self.released.is_empty() || devices.any(|tracked| tracked.device.moves > 0)
+        !self.released.is_empty() || self.arrived > 0
     }
 
     /// The location of a device's state, as far as it is known here.

@@ -289,6 +289,14 @@ fn the_hours_of_a_fence_end_the_visit_of_a_silent_device() {
     assert!(engine.view("d").expect("known").fences.is_empty());
 }
 
+#[test]
+fn a_device_enters_a_fence_whose_hours_begin_during_the_review_of_another_change() {
+    let mut engine = engine(r#""schedule":{"hours":["22:14-23:00"]}"#);
+    send_all(&mut engine, [fix(35, 0.0)]);
+    engine.set_fence_change(Some(crate::PendingFenceChange::default()));
+    assert_eq!(send_all(&mut engine, [fix(45, 0.0)]), ["45 geofenceEnter"]);
+}
+
 /// Otherwise a replica that was restored meanwhile would raise the alert earlier than the others.
 #[test]
 fn a_shorter_dwell_time_counts_at_once_for_a_silent_device() {

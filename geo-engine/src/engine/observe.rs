@@ -195,6 +195,7 @@ impl GeoEngine {
             previous: previous.as_ref(),
             change: self.fence_change.as_ref(),
             reports_every_exit: self.reports_every_exit,
+            infers_unseen: self.infers_unseen,
             silence: None,
         };
         let rules = (&self.driving_rules, self.stop_rules, self.uses_long_ids);

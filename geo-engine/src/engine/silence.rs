@@ -197,6 +197,7 @@ impl GeoEngine {
                     change: self.fence_change.as_ref(),
                     // The flag of the last fix is not stored, so a restored replica would lack it.
                     reports_every_exit: true,
+                    infers_unseen: self.infers_unseen,
                     silence: Some(silence_of(state)),
                 };
                 let subject = VisitDevice::of(name, &state.region, step.ts_ms);

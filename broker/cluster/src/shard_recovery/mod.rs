@@ -134,7 +134,9 @@ impl ShardRecovery<'_> {
         let groups = &self.regions.groups;
         let moved = {
             let meta = groups.meta.lock();
-            let settled = meta.regions().filter(|region| region.settled);
+            let settled = meta
+                .regions()
+                .filter(|region| region.settled && !region.removing);
             let moved = settled.filter(|region| region.sources.iter().any(|of| of == self.shard));
             Vec::from_iter(moved.map(|region| region.name.clone()))
         };
@@ -142,8 +144,9 @@ impl ShardRecovery<'_> {
         let shard = shard.ok_or_else(|| ShardRecoveryError::UnknownShard(self.shard.to_owned()))?;
         let deadline = runtime::now() + STEP_TIMEOUT;
         for region in moved {
-            let dropped =
-                runtime::retry_until(deadline, RETRY_DELAY, || drop_region(shard, &region));
+            let dropped = runtime::retry_until(deadline, RETRY_DELAY, || {
+                drop_region(self.regions, shard, &region)
+            });
             if let Err(reason) = dropped.await {
                 return Err(ShardRecoveryError::KeepsCopy { region, reason });
             }

@@ -21,8 +21,9 @@ use super::device_counts::DeviceCounts;
 use super::fixes_queue::FixesPublish;
 use super::proposal::{CommandRefusal, Waiter};
 
-/// Maximum number of publishes that are being redirected.
-const REDIRECTED_MAX: usize = 4096;
+/// Maximum number of publishes that are being redirected: what the devices of a node send while a
+/// large region moves.
+const REDIRECTED_MAX: usize = 16_384;
 
 /// A refused publish, and the waiter for its outcome.
 pub enum Redirected {
@@ -61,7 +62,7 @@ struct IssuedTickets {
 
 /// A publish counts as being redirected until its ticket is dropped.
 pub struct RedirectTicket {
-    /// When the publish was queued.
+    /// When the publish was queued, or when the one before it last made progress.
     pub(crate) since: Instant,
     number: u64,
     device: Option<String>,

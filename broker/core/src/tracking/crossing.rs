@@ -17,10 +17,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
+use meridian_proto::cluster::v1::DeviceTrace;
 use parking_lot::Mutex;
 pub use upkeep::run;
 
 use super::Tracking;
+use super::import_watch::ImportWatch;
 use super::search::EXISTS_TIMEOUT;
 use super::traces::{DeviceLocation, DeviceSearch, Searched};
 use crate::router::ShardIndex;
@@ -30,6 +32,9 @@ use crate::shards::{COMMAND_TIMEOUT, CommandRefusal, ENTRY_TIMEOUT};
 const MOVE_STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The same while the region of the device moves, unless the shard map changes earlier. Thousands
+/// of publishes wait then.
+const REGION_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Number of devices whose moves are completed at the same time, if other nodes must be asked:
 /// their searches then share the requests.
 const SEARCHES_AT_ONCE: usize = 256;
@@ -153,6 +158,7 @@ impl Tracking {
     ) -> Result<bool, CommandRefusal> {
         let begun = runtime::now();
         let (mut lagging, mut earlier, mut advanced_at) = (None, None, begun);
+        let mut import = ImportWatch::begin(&self.shards);
         loop {
             // A device that was released to such a shard could publish nowhere until its return.
             if self.shards.get(to).is_down() {
@@ -187,18 +193,15 @@ impl Tracking {
                     let left = self.leave(device, (shard, trace), (to, region)).await;
                     left.map(|()| Some((shard, trace.moves)))
                 }
-                DeviceLocation::InTransit(from, trace) => {
-                    let next = self.shards.named(&trace.to);
-                    let expected = next.map(|next| (next.index, trace.moves + 1));
-                    self.hand_over(device, from, trace).await.map(|()| expected)
-                }
+                DeviceLocation::InTransit(from, trace) => self.arrive(device, from, trace).await,
                 DeviceLocation::RegionMoving => Err(CommandRefusal::Unavailable),
                 DeviceLocation::Deleted => {
                     let forgotten = self.forget_traces(device, &search.released_in).await;
                     forgotten.map(|()| None)
                 }
             };
-            if self.has_advanced(&search, to, done) {
+            let is_moving = matches!(search.location(), DeviceLocation::RegionMoving);
+            if self.has_advanced(&search, to, done) || is_moving && import.has_advanced() {
                 advanced_at = runtime::now();
             }
             let is_late = runtime::since(advanced_at) > step_timeout(&search)
@@ -206,12 +209,25 @@ impl Tracking {
             match done {
                 Err(CommandRefusal::Moved) => return Err(CommandRefusal::Moved),
                 Err(_) if is_late => return Err(CommandRefusal::Unavailable),
+                Err(_) if is_moving => import.wait(REGION_RETRY_DELAY).await,
                 Err(_) => runtime::sleep(RETRY_DELAY).await,
                 Ok(_) => {}
             }
             let next = self.search_after(device, done.ok().flatten()).await;
             earlier = Some(std::mem::replace(&mut search, next));
         }
+    }
+
+    /// Hands a released device over to its next shard, as a step of a move.
+    async fn arrive(
+        &self,
+        device: &str,
+        from: ShardIndex,
+        trace: &DeviceTrace,
+    ) -> Result<Option<ExpectedTrace>, CommandRefusal> {
+        let next = self.shards.named(&trace.to);
+        let expected = next.map(|next| (next.index, trace.moves + 1));
+        self.hand_over(device, from, trace).await.map(|()| expected)
     }
 
     /// Whether a step of a move to `to` has probably taken effect. Under overload, its answer may

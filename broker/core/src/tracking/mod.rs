@@ -20,6 +20,7 @@ mod fence_changes;
 mod fixes;
 mod freshness;
 mod home;
+mod import_watch;
 mod judge;
 mod parts;
 mod places;

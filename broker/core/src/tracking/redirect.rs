@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 
 use super::Tracking;
 use super::home::DeviceHome;
+use super::import_watch::ImportWatch;
 use super::questions::TopicSeal;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{ConnectionId, Mail, SessionHandle};
@@ -33,8 +34,8 @@ use crate::shards::{
 };
 use crate::tenant_usage::TenantUsage;
 
-/// Maximum wait for the shard of the region to open, or to accept a fix. After it, the publisher is
-/// told that nothing was done.
+/// Maximum wait for the shard of the region to import more of it, to open, or to accept a fix.
+/// After it, the publisher is told that nothing was done.
 const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two questions whether a shard without a replica here accepts a topic again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -47,7 +48,11 @@ pub async fn run(tracking: Arc<Tracking>, usage: TenantUsage, mut queue: Redirec
     // The limit of the tickets bounds it.
     let (to_devices, of_devices) = mpsc::unbounded_channel();
     let sort = async move {
-        while let Some((ticket, redirected)) = queue.recv().await {
+        let mut progress_at = runtime::now();
+        while let Some((mut ticket, redirected)) = queue.recv().await {
+            // The time behind a command that has waited for a long import does not count.
+            progress_at = progress_at.max(ticket.since);
+            ticket.since = progress_at;
             // The leader of the new shard judges the fixes again.
             let fixes = match redirected {
                 Redirected::Fixes(fixes) => Ok(fixes),
@@ -58,7 +63,9 @@ pub async fn run(tracking: Arc<Tracking>, usage: TenantUsage, mut queue: Redirec
                     let sent = to_devices.send((ticket, fixes));
                     assert!(sent.is_ok(), "the receiver ends after this sender");
                 }
-                Err((command, waiter)) => send_command(tracking, command, waiter, ticket).await,
+                Err((command, waiter)) => {
+                    send_command(tracking, command, waiter, &mut progress_at).await
+                }
             }
         }
     };
@@ -115,7 +122,7 @@ async fn send_in_order(tracking: &Tracking, usage: &TenantUsage, fixes: Vec<Refu
         {
             break;
         }
-        let Some((index, presumes_home)) = prepare_shard(tracking, &topic, progress_at).await
+        let Some((index, presumes_home)) = prepare_shard(tracking, &topic, &mut progress_at).await
         else {
             break;
         };
@@ -174,9 +181,9 @@ async fn is_within_limit(tracking: &Tracking, usage: &TenantUsage, key: &str) ->
 async fn prepare_shard(
     tracking: &Tracking,
     topic: &TopicName,
-    since: Instant,
+    progress_at: &mut Instant,
 ) -> Option<(ShardIndex, bool)> {
-    let index = wait_for_shard(tracking, topic, since).await?;
+    let index = wait_for_shard(tracking, topic, progress_at).await?;
     let Some((region, device)) = tracking.geo.input(topic) else {
         return Some((index, false));
     };
@@ -188,27 +195,31 @@ async fn prepare_shard(
     Some((index, brought.presumes_home))
 }
 
-/// Returns the shard that accepts the publish, as soon as there is one.
+/// Returns the shard that accepts the publish, as soon as there is one. Moves `progress_at` on
+/// while an import advances.
 async fn wait_for_shard(
     tracking: &Tracking,
     topic: &TopicName,
-    since: Instant,
+    progress_at: &mut Instant,
 ) -> Option<ShardIndex> {
-    let mut changed = tracking.shards.current_map.watch();
+    let mut import = ImportWatch::begin(&tracking.shards);
     loop {
         let map = tracking.shards.map();
         let shard = tracking.shards.get(map.next_of_topic(topic));
-        if !has_left(tracking, shard, topic, since).await {
+        if !has_left(tracking, shard, topic, *progress_at).await {
             return Some(shard.index);
         }
-        let left = NEW_SHARD_TIMEOUT.checked_sub(runtime::since(since))?;
-        if shard.has_replica() {
-            // The sender belongs to the shards, and outlives this function.
-            runtime::timeout(left, changed.changed()).await.ok()?.ok()?;
-        } else {
-            drop(map);
-            let _unchanged = runtime::timeout(POLL_INTERVAL, changed.changed()).await;
+        if import.has_advanced() {
+            *progress_at = runtime::now();
         }
+        let left = NEW_SHARD_TIMEOUT.checked_sub(runtime::since(*progress_at));
+        let left = left.filter(|left| !left.is_zero())?;
+        let pause = match shard.has_replica() {
+            true => left,
+            false => POLL_INTERVAL,
+        };
+        drop(map);
+        import.wait(pause).await;
     }
 }
 
@@ -238,10 +249,10 @@ async fn send_command(
     tracking: &Tracking,
     command: log::Command,
     waiter: Waiter,
-    ticket: RedirectTicket,
+    progress_at: &mut Instant,
 ) {
     let index = match topic_of(&command) {
-        Some(topic) => wait_for_shard(tracking, &topic, ticket.since).await,
+        Some(topic) => wait_for_shard(tracking, &topic, progress_at).await,
         None => None,
     };
     let Some((index, body)) = index.zip(command.body) else {

@@ -22,9 +22,8 @@ impl ShardState {
     pub(super) fn seal_region(&mut self, seal: log::SealRegion) -> Reply {
         let region = seal.region.clone();
         if self.regions.seal(seal, self.events.next) {
-            for device in self.devices_of(&region) {
-                self.engine.set_aside(&device);
-            }
+            self.engine
+                .set_aside_where(|device, of| self.regions.left_with(of, device) == Some(&region));
             self.retained
                 .leave_where(|topic| self.regions.topic_left_with(topic) == Some(&region));
         }
@@ -130,15 +129,44 @@ impl ShardState {
 
     pub(crate) fn drop_region(&mut self, region: &str, writes: &mut dyn Writes) {
         for device in self.devices_of(region) {
-            delete_pages(&device, self.engine.page_slots(&device), writes);
-            self.engine.remove_device(&device);
-            self.work.forget(&device);
-            writes.delete(&keys::named(keys::DEVICE, &device));
+            self.drop_device(&device, writes);
         }
         self.retained.remove_where(
             |topic| self.regions.topic_left_with(topic) == Some(region),
             writes,
         );
+    }
+
+    /// Deletes the devices and retained messages of the region: those with the keys, or else all.
+    pub(super) fn drop_records(
+        &mut self,
+        drop: &log::DropRegion,
+        writes: &mut dyn Writes,
+    ) -> Reply {
+        let region = drop.region.as_str();
+        if drop.keys.is_empty() {
+            self.drop_region(region, writes);
+        }
+        for key in &drop.keys {
+            if let Some(device) = keys::name(keys::DEVICE, key) {
+                let of = self.engine.region_of_message(device);
+                if of.and_then(|of| self.regions.left_with(of, device)) == Some(region) {
+                    self.drop_device(device, writes);
+                }
+            } else if let Some(topic) = keys::name(keys::RETAINED, key)
+                && self.regions.topic_left_with(topic) == Some(region)
+            {
+                self.retained.remove_left(topic, writes);
+            }
+        }
+        Reply::Done
+    }
+
+    fn drop_device(&mut self, device: &str, writes: &mut dyn Writes) {
+        delete_pages(device, self.engine.page_slots(device), writes);
+        self.engine.remove_device(device);
+        self.work.forget(device);
+        writes.delete(&keys::named(keys::DEVICE, device));
     }
 
     /// The devices that left with `region`, sorted.
@@ -166,30 +194,41 @@ impl ShardState {
             return part;
         }
         let is_next = |key: &[u8]| *key > *after;
-        let connections = self.connections.iter().filter_map(|connection| {
+        // A part begins at its first record, so that its work does not grow with the region.
+        let connections = name_before(keys::CONNECTION, after).into_iter();
+        let connections = connections.flat_map(|before| self.connections.after(before));
+        let connections = connections.map(|connection| {
             let key = keys::named(keys::CONNECTION, &connection.client_id);
-            is_next(&key).then(|| (key, connection.encode_to_vec()))
+            (key, connection.encode_to_vec())
         });
-        // Devices and topics are sorted only for a part that comes to them.
-        let devices = std::iter::once_with(|| self.devices_of(region)).flatten();
-        let devices = devices.filter_map(|device| {
-            let key = Some(keys::named(keys::DEVICE, &device)).filter(|key| is_next(key))?;
-            Some((key, self.engine.device_state(&device)?))
+        let devices = name_before(keys::DEVICE, after).into_iter();
+        let devices = devices.flat_map(|before| self.engine.devices_after(before));
+        let devices = devices.filter(|(key, of)| self.regions.left_with(of, key) == Some(region));
+        let devices = devices.filter_map(|(device, _)| {
+            let state = self.engine.device_state(device)?;
+            Some((keys::named(keys::DEVICE, device), state))
         });
         let leads = self.leader_terms.iter().filter_map(|(shard, term)| {
             let key = keys::named(keys::LEAD, shard);
             is_next(&key).then(|| (key, term.to_be_bytes().to_vec()))
         });
-        let left = |topic: &str| self.regions.topic_left_with(topic) == Some(region);
         let wills = self.names().filter(|once| once.packet_id == 0);
         let wills = wills.filter_map(|once| {
             let key = keys::once(&once.client_id, once.epoch, once.packet_id);
             is_next(&key).then(|| (key, Vec::new()))
         });
-        let retained = std::iter::once_with(|| self.retained.sorted(left)).flatten();
-        let retained = retained.filter_map(|(topic, retained)| {
-            let key = keys::named(keys::RETAINED, topic);
-            is_next(&key).then(|| (key, retained.encode_to_vec()))
+        // The topics are kept by their levels, which is another order than that of the keys.
+        let retained = name_before(keys::RETAINED, after).into_iter();
+        let retained = retained.flat_map(|before| {
+            self.retained.sorted_topics(move |topic| {
+                topic > before && self.regions.topic_left_with(topic) == Some(region)
+            })
+        });
+        let retained = retained.filter_map(|topic| {
+            Some((
+                keys::named(keys::RETAINED, topic),
+                self.retained.row(topic)?,
+            ))
         });
         // In the order of the keys.
         let mut left = bytes_max;
@@ -277,4 +316,10 @@ impl ShardState {
     pub fn taken_back(&self) -> &[String] {
         self.regions.taken_back()
     }
+}
+
+/// The name that the records of `kind` after the key `after` follow: empty if all are after it, and
+/// `None` if none is.
+fn name_before<'a>(kind: &[u8], after: &'a [u8]) -> Option<&'a str> {
+    keys::name(kind, after).or((after < kind).then_some(""))
 }

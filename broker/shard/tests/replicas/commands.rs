@@ -136,7 +136,10 @@ fn moving() -> impl Strategy<Value = Body> {
                 part,
             })
         }),
-        region().prop_map(|region| Body::DropRegion(log::DropRegion { region })),
+        region().prop_map(|region| Body::DropRegion(log::DropRegion {
+            region,
+            keys: Vec::new()
+        })),
         (prop_oneof![retained, lead], any::<bool>()).prop_map(|(record, complete)| {
             Body::ImportRegion(log::ImportRegion {
                 source: "default-0".into(),

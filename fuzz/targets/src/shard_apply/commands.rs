@@ -333,7 +333,10 @@ fn region_command(input: &mut Unstructured<'_>, state: &ShardState) -> Result<Bo
                 })
             })?,
         }),
-        3..=5 => Body::DropRegion(log::DropRegion { region }),
+        3..=5 => Body::DropRegion(log::DropRegion {
+            region,
+            keys: Vec::new(),
+        }),
         6 => Body::CloseRegion(log::CloseRegion {
             roots: vec!["t".to_owned(), "a".to_owned()],
             part: None,
