@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_core::router::MoveStage;
+use meridian_core::router::{MoveStage, RoutedMessage};
 use meridian_core::shards::Shard;
 use meridian_mqtt::packet::{Packet, PacketId, Publish, QoS};
+use meridian_node::node::Node;
+use meridian_shard::log;
 use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
 use meridian_simulation::layout::Layout;
 use meridian_simulation::sim::{CLIENTS, MS, SECOND, Sim, SimRuntime};
+use parking_lot::Mutex;
 
 use crate::support::failovers::{call, wait};
 use crate::support::{WAIT_MAX, environment_with};
@@ -187,9 +190,29 @@ async fn is_acknowledged(sim: &Sim, client: &mut Client, level: &str, payload: &
     matches!(answer, Received::Packet(Packet::PubAck(_)))
 }
 
+fn fix(second: u16) -> String {
+    format!(r#"{{"ts":176400000{second},"lat":50,"lon":25}}"#)
+}
+
+/// The shards that the region leaves.
+fn sources(node: &Node) -> impl Iterator<Item = &Shard> {
+    (node.shards.iter()).filter(|shard| shard.name.starts_with("default"))
+}
+
+/// Begins the move, and slows the disks when the region is sealed.
+fn begin_long_import(environment: &Environment) {
+    let cluster = &environment.cluster;
+    (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, 20 * MS));
+    move_region(environment, MoveStage::Opened);
+    let node = cluster.node(2).unwrap();
+    let is_sealed = |shard: &Shard| shard.outline().sealed_at(REGION).is_some();
+    let are_sealed = || sources(&node).all(is_sealed);
+    assert!(wait(&cluster.sim, WAIT_MAX, are_sealed));
+    (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, 400 * MS));
+}
+
 #[test]
 fn a_publisher_waits_for_a_long_import_and_the_former_shards_drop_all_parts() {
-    let fix = |second: u32| format!(r#"{{"ts":176400000{second},"lat":50,"lon":25}}"#);
     for level in ["note", "position"] {
         let sim = Sim::new(1);
         let _guard = SimRuntime::enter(&sim);
@@ -203,17 +226,7 @@ fn a_publisher_waits_for_a_long_import_and_the_former_shards_drop_all_parts() {
             assert!(is_acknowledged(&of_van.cluster.sim, &mut van, "position", &fix(0)).await);
             van
         });
-        (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, 20 * MS));
-        move_region(&environment, MoveStage::Opened);
-        let node = cluster.node(2).unwrap();
-        let sealed = |shard: &Shard| shard.outline().sealed_at(REGION).is_some();
-        let sources = node
-            .shards
-            .iter()
-            .filter(|it| it.name.starts_with("default"));
-        let sources = Vec::from_iter(sources);
-        assert!(wait(&sim, WAIT_MAX, || sources.iter().copied().all(sealed)));
-        (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, 400 * MS));
+        begin_long_import(&environment);
 
         let (begun, clock) = (sim.now(), Arc::clone(&sim));
         let publish = async move { is_acknowledged(&clock, &mut van, level, &fix(1)).await };
@@ -223,7 +236,8 @@ fn a_publisher_waits_for_a_long_import_and_the_former_shards_drop_all_parts() {
         (cluster.ids.iter()).for_each(|id| cluster.disks.slow(*id, MS));
         pass_seconds(&sim, 10);
         let count = |shard: &Shard| shard.replica().unwrap().contents().retained;
-        assert!(sources.iter().all(|source| count(source) == 0));
+        let node = cluster.node(2).unwrap();
+        assert!(sources(&node).all(|source| count(source) == 0));
         // The last one is the position of the van.
         assert_eq!(
             count(node.shards.named(REGION).unwrap()),
@@ -231,4 +245,76 @@ fn a_publisher_waits_for_a_long_import_and_the_former_shards_drop_all_parts() {
         );
         cluster.end();
     }
+}
+
+/// Runs `publish` for each node while a long import advances. It returns whether it has succeeded.
+fn assert_waits_on_each_node<F: Future<Output = bool> + Send + 'static>(
+    owner: fn(u64) -> u64,
+    publish: impl Fn(Environment, u64) -> F,
+) {
+    for layout in [Layout::with_region("eu"), Layout::with_shares(&["eu"])] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let environment = environment_with(&sim, layout.with_new_regions(&[REGION]));
+        publish_statuses(&environment, "x".repeat(40_000).leak());
+        begin_long_import(&environment);
+        let (ids, begun) = (environment.cluster.ids, sim.now());
+        let results = Arc::new(Mutex::new(BTreeMap::new()));
+        for &id in ids {
+            let (published, results) = (publish(environment.clone(), id), Arc::clone(&results));
+            let record = async move {
+                let has_succeeded = published.await;
+                results.lock().insert(id, has_succeeded);
+            };
+            sim.spawn(owner(id), Box::pin(record));
+        }
+        assert!(wait(&sim, WAIT_MAX, || results.lock().len() == ids.len()));
+        let results = results.lock().clone();
+        assert!(results.values().all(|one| *one), "{results:?}");
+        assert!(sim.now() - begun > 6 * SECOND, "the import was too quick");
+        environment.cluster.end();
+    }
+}
+
+#[test]
+fn the_next_positions_of_a_new_device_wait_for_a_long_import_too() {
+    let publish = |environment: Environment, node| async move {
+        let (sim, van) = (&environment.cluster.sim, format!("new-{node}"));
+        let opened = Client::open(&environment, node, connect_packet(&van, true, 0, None)).await;
+        let mut client = opened.expect("the node serves").0;
+        let position = |number| {
+            let (topic, id) = (
+                format!("gps/{REGION}/{van}/position"),
+                PacketId::new(number),
+            );
+            publish_packet(&topic, &fix(number), QoS::AtLeastOnce, false, id, false)
+        };
+        client.send_together(&[position(1), position(2)]);
+        let early = client.receive(sim.now() + 2 * SECOND).await;
+        assert!(matches!(early, Received::Nothing), "{early:?}");
+        client.send(&position(3));
+        for _ in 0..3 {
+            let answer = client.receive(sim.now() + WAIT_MAX).await;
+            if !matches!(answer, Received::Packet(Packet::PubAck(_))) {
+                return false;
+            }
+        }
+        true
+    };
+    assert_waits_on_each_node(|_| CLIENTS, publish);
+}
+
+#[test]
+fn a_request_of_the_api_waits_for_a_long_import() {
+    let publish = |environment: Environment, node| async move {
+        let message = log::Message {
+            topic: format!("gps/{REGION}/van-{node}/note"),
+            qos: 1,
+            ..Default::default()
+        };
+        let message = RoutedMessage::from_message(&message).unwrap();
+        let node = environment.cluster.node(node).unwrap();
+        node.broker.publish_again(message, false).await.is_ok()
+    };
+    assert_waits_on_each_node(|node| node, publish);
 }

@@ -41,10 +41,7 @@ use crate::sys::SysTopics;
 use crate::tenant_usage::TenantUsage;
 use crate::tenants::{self, ClientTenant, TenantRates};
 use crate::tick_poller::TickPoller;
-use crate::tracking::{DeviceHome, Tracking};
-
-/// How long a publish waits for the new shard of its region.
-const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::tracking::{DeviceHome, ImportWatch, Tracking};
 
 /// See the module.
 #[derive(ThreadSafe)]
@@ -504,23 +501,22 @@ impl Broker {
 
     /// Proposes the message to the shard to which its region moves, and waits for that shard.
     async fn publish_to_next(&self, message: &RoutedMessage) -> Result<Reply, CommandRefusal> {
-        let mut changed = self.shards.current_map.watch();
-        let routed = async {
-            loop {
-                let shard = self
-                    .shards
-                    .get(self.shards.map().next_of_topic(&message.topic));
-                match shard.propose(message.to_command(None)).await {
-                    Ok(Reply::Moved(_)) => {}
-                    done => return done,
-                }
-                if changed.changed().await.is_err() {
-                    return Err(CommandRefusal::Unavailable);
-                }
+        let mut import = ImportWatch::begin(&self.shards);
+        loop {
+            let next = self.shards.map().next_of_topic(&message.topic);
+            match self
+                .shards
+                .get(next)
+                .propose(message.to_command(None))
+                .await
+            {
+                Ok(Reply::Moved(_)) => {}
+                done => return done,
             }
-        };
-        let routed = runtime::timeout(NEW_SHARD_TIMEOUT, routed).await;
-        routed.unwrap_or(Err(CommandRefusal::Moved))
+            if !import.until_next_map().await {
+                return Err(CommandRefusal::Moved);
+            }
+        }
     }
 }
 

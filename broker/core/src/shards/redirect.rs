@@ -7,7 +7,7 @@
 //! log. Meanwhile this node holds back new publishes for the region, so that they do not overtake
 //! the redirected ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -15,7 +15,7 @@ use std::time::Instant;
 use meridian_base::runtime;
 use meridian_shard::{Admission, Reply, log};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::device_counts::DeviceCounts;
 use super::fixes_queue::FixesPublish;
@@ -58,6 +58,8 @@ struct IssuedTickets {
     /// The numbers of the tickets that still exist, and their devices.
     numbers: BTreeSet<u64>,
     devices: DeviceCounts,
+    /// By device. They are dropped with its last ticket.
+    waiters: BTreeMap<String, Vec<oneshot::Sender<()>>>,
 }
 
 /// A publish counts as being redirected until its ticket is dropped.
@@ -75,6 +77,9 @@ impl Drop for RedirectTicket {
         tickets.numbers.remove(&self.number);
         if let Some(device) = &self.device {
             tickets.devices.remove(device);
+            if !tickets.devices.has(device) {
+                tickets.waiters.remove(device);
+            }
         }
         let has_any = !tickets.numbers.is_empty();
         self.open.has_any.store(has_any, Ordering::Release);
@@ -135,6 +140,25 @@ impl Redirects {
     /// them.
     pub fn has(&self, device: &str) -> bool {
         self.open.has_any.load(Ordering::Acquire) && self.open.tickets.lock().devices.has(device)
+    }
+
+    /// Waits until the redirected fixes of a device have their outcomes, which they get in a
+    /// limited time. It does not poll, because thousands of connections wait while a region moves.
+    pub async fn until_done(&self, device: &str) {
+        if !self.has(device) {
+            return;
+        }
+        let (waiter, done) = oneshot::channel();
+        {
+            let mut tickets = self.open.tickets.lock();
+            if !tickets.devices.has(device) {
+                return;
+            }
+            let waiters = tickets.waiters.entry(device.to_owned()).or_default();
+            waiters.retain(|waiter| !waiter.is_closed());
+            waiters.push(waiter);
+        }
+        let _dropped = done.await;
     }
 
     /// Number of publishes that were queued so far.
@@ -241,6 +265,22 @@ mod tests {
         assert!(redirects.has("slow") && !redirects.has("fast") && !redirects.are_done(1));
         drop(slow);
         assert!(!redirects.has("slow") && redirects.are_done(2));
+    }
+
+    #[test]
+    fn the_wait_for_a_device_ends_with_its_last_publish() {
+        use futures::FutureExt as _;
+        let (redirects, mut queue) = Redirects::channel();
+        for device in ["van", "van", "truck"] {
+            redirects.give(fixes_of(device), &Mutex::default());
+        }
+        let mut done = std::pin::pin!(redirects.until_done("van"));
+        for _ in 0..2 {
+            assert!(done.as_mut().now_or_never().is_none());
+            drop(queue.try_recv().expect("queued"));
+        }
+        assert!(done.now_or_never().is_some());
+        assert!(redirects.until_done("van").now_or_never().is_some());
     }
 
     #[test]

@@ -11,8 +11,12 @@ use tokio::sync::watch;
 
 use crate::shards::Shards;
 
+/// Maximum wait for the shard of a region to import more of it, to open, or to accept a publish.
+/// After it, the publisher is told that nothing was done.
+pub(super) const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// See the module.
-pub(super) struct ImportWatch<'a> {
+pub(crate) struct ImportWatch<'a> {
     shards: &'a Shards,
     /// How far the new shards had imported their regions at the last look.
     imported: Option<Vec<log::Imported>>,
@@ -20,7 +24,7 @@ pub(super) struct ImportWatch<'a> {
 }
 
 impl<'a> ImportWatch<'a> {
-    pub(super) fn begin(shards: &'a Shards) -> Self {
+    pub(crate) fn begin(shards: &'a Shards) -> Self {
         ImportWatch {
             shards,
             imported: None,
@@ -31,6 +35,18 @@ impl<'a> ImportWatch<'a> {
     /// Waits at most `pause` for a change of the shard map, which follows the end of an import.
     pub(super) async fn wait(&mut self, pause: Duration) {
         let _unchanged = runtime::timeout(pause, self.map.changed()).await;
+    }
+
+    /// Waits for a change of the shard map. Returns false if no import advances meanwhile.
+    pub(crate) async fn until_next_map(&mut self) -> bool {
+        self.has_advanced();
+        loop {
+            match runtime::timeout(NEW_SHARD_TIMEOUT, self.map.changed()).await {
+                Ok(changed) => return changed.is_ok(),
+                Err(_) if self.has_advanced() => {}
+                Err(_) => return false,
+            }
+        }
     }
 
     /// Whether an import has advanced since the last call.

@@ -45,6 +45,7 @@ pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
 pub use freshness::Freshness;
 pub use home::DeviceHome;
+pub(crate) use import_watch::ImportWatch;
 use meridian_proto::NodeId;
 use meridian_raft::Transport;
 use meridian_shard::MetaState;

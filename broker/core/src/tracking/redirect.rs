@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use super::Tracking;
 use super::home::DeviceHome;
-use super::import_watch::ImportWatch;
+use super::import_watch::{ImportWatch, NEW_SHARD_TIMEOUT};
 use super::questions::TopicSeal;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{ConnectionId, Mail, SessionHandle};
@@ -34,9 +34,6 @@ use crate::shards::{
 };
 use crate::tenant_usage::TenantUsage;
 
-/// Maximum wait for the shard of the region to import more of it, to open, or to accept a fix.
-/// After it, the publisher is told that nothing was done.
-const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two questions whether a shard without a replica here accepts a topic again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -85,8 +82,12 @@ async fn serve_devices(
     loop {
         let (device, fixes) = tokio::select! {
             biased;
-            Some(device) = sending.next() => {
-                let later = waiting.remove::<String>(&device).unwrap_or_default();
+            Some((device, progress_at)) = sending.next() => {
+                let mut later = waiting.remove::<String>(&device).unwrap_or_default();
+                // The time behind fixes that have waited for a long import does not count.
+                if let Some((newest, _)) = later.last_mut() {
+                    newest.since = newest.since.max(progress_at);
+                }
                 (device, later)
             }
             next = queue.recv() => {
@@ -100,17 +101,19 @@ async fn serve_devices(
         };
         if !fixes.is_empty() {
             waiting.insert(device.clone(), Vec::new());
-            sending.push(async move {
-                send_in_order(tracking, usage, fixes).await;
-                device
-            });
+            sending.push(async move { (device, send_in_order(tracking, usage, fixes).await) });
         }
     }
 }
 
-/// Sends fixes of one device. Returns when each publish has its outcome.
+/// Sends fixes of one device until each publish has its outcome. Returns when they last made
+/// progress.
 #[runtime::boxed_future]
-async fn send_in_order(tracking: &Tracking, usage: &TenantUsage, fixes: Vec<RefusedFixes>) {
+async fn send_in_order(
+    tracking: &Tracking,
+    usage: &TenantUsage,
+    fixes: Vec<RefusedFixes>,
+) -> Instant {
     let (tickets, mut rest): (Vec<_>, VecDeque<_>) = fixes.into_iter().unzip();
     let newest = tickets.last().map(|ticket| ticket.since);
     let mut progress_at = newest.unwrap_or_else(runtime::now);
@@ -158,6 +161,7 @@ async fn send_in_order(tracking: &Tracking, usage: &TenantUsage, fixes: Vec<Refu
         fixes.send_result(Err(CommandRefusal::Unavailable));
     }
     drop(tickets);
+    progress_at
 }
 
 /// Whether the tenant of a device may have it. This node has presumed that the device exists, but
@@ -272,7 +276,10 @@ async fn send_command(
         connection: command.connection,
         waiter,
     });
-    tracking.shards.get(index).submit_with(proposal).await;
+    // Without a replica, each command costs a question, so a long queue takes seconds.
+    if tracking.shards.get(index).submit_with(proposal).await {
+        *progress_at = runtime::now();
+    }
 }
 
 fn topic_of(command: &log::Command) -> Option<TopicName> {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
@@ -14,9 +13,6 @@ use meridian_core::tracking::DeviceHome;
 use meridian_mqtt::reason::ReasonCode;
 
 use super::devices::ConnectionDevices;
-
-/// Interval between two checks whether fixes of the device are still being redirected.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A device whose fixes the client publishes.
 pub(super) struct PublishedDevice {
@@ -121,13 +117,10 @@ impl Crossing {
     ) -> Result<(), CommandRefusal> {
         let (device, tracking) = (&self.fixes.device, &broker.tracking);
         loop {
-            let redirected = async {
-                while tracking.redirects.has(device) {
-                    runtime::sleep(POLL_INTERVAL).await;
-                }
-                Ok(())
-            };
-            unless_stalled(broker.shards.get(to), redirected).await?;
+            // The log of `to` may rest while the region moves out of it.
+            let redirected = tracking.redirects.until_done(device);
+            let redirected = broker.shards.get(to).unless_isolated(redirected).await;
+            redirected.ok_or(CommandRefusal::Unavailable)?;
             let mut before = self.before.clone();
             before.extend(tracking.shards_before_move(device));
             for shard in before {
