@@ -117,7 +117,7 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>, every: D
         let noted = last.series.progress(&sender.node);
         sender.follow(&noted);
         sender.observe(&last).await;
-        watch.check(&sender.node, &noted, sender.moments.last());
+        watch.check(&sender.node, (&last, &noted), sender.moments.last());
         if runtime::since(sender.round_at) >= every {
             sender.round_at = runtime::now();
             let sent = sender.send(&last).await;

@@ -1,9 +1,11 @@
-//! Notices a shard whose entries no node sends, such as one whose leader has no `[backup]` in its
-//! configuration. That node cannot report it, so the leader of the meta group does.
+//! Notices a shard whose entries no node sends: its leader has no `[backup]` in its configuration,
+//! or it has never had a leader. No node of that shard can report it, so the leader of the meta
+//! group does.
 //!
 //! This is a step of the sender, and no `Duty`: it compares values that the sender has already, and
 //! changes nothing in the cluster. So no majority has to confirm the lead.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
@@ -12,7 +14,7 @@ use meridian_shard::META_GROUP;
 
 use super::object::ConsistentPoint;
 use crate::entry_id::LastEntries;
-use crate::records::LogCopyProgress;
+use crate::records::{LastBackup, LogCopyProgress};
 
 /// Rounds of the senders after which an entry must be noted as sent.
 const ROUNDS_MAX: u32 = 24;
@@ -26,6 +28,8 @@ pub(super) struct Watch {
     wait: Duration,
     /// Entries of shards that were applied at this time, and are not noted as sent.
     awaited: Option<(Instant, LastEntries)>,
+    /// The new shards that have no entry yet, and since when. No moment is found meanwhile.
+    unopened: BTreeMap<String, Instant>,
 }
 
 impl Watch {
@@ -34,6 +38,7 @@ impl Watch {
         Watch {
             wait: WAIT_TIMEOUT_MIN.max(every * ROUNDS_MAX),
             awaited: None,
+            unopened: BTreeMap::new(),
         }
     }
 
@@ -41,11 +46,21 @@ impl Watch {
     pub(super) fn check(
         &mut self,
         node: &Node,
-        noted: &LogCopyProgress,
+        (backup, noted): (&LastBackup, &LogCopyProgress),
         now: Option<&ConsistentPoint>,
     ) {
-        let now = now.filter(|_| node.cluster.meta.group().is_leader());
-        let late = self.late(noted, now, runtime::now());
+        let leads = node.cluster.meta.group().is_leader();
+        let now = now.filter(|_| leads);
+        let is_known = |name: &String| {
+            let has_entry = now.is_some_and(|now| now.last_entries.contains_key(name));
+            has_entry || noted.uncopied.contains_key(name) || backup.missing.contains(name)
+        };
+        let meta = node.cluster.meta.lock();
+        let names = meta.regions().map(|region| &region.name);
+        let unopened = Vec::from_iter(names.filter(|name| leads && !is_known(name)).cloned());
+        drop(meta);
+        let mut late = self.late(noted, now, runtime::now());
+        late.extend(self.long_unopened(unopened, runtime::now()));
         if late.is_empty() {
             node.cluster.problems.resolve(STALLED, "");
             return;
@@ -55,9 +70,20 @@ impl Watch {
              data of all shards",
             late.join(", ")
         );
-        let next_step = "give all nodes the same release and the same [backup]; `meridian backup \
-                         schedule` on the leader of the shard shows its error";
+        let next_step = "start the voters of the shard, and give all nodes the same release and \
+                         the same [backup]; `meridian backup schedule` on the leader of the shard \
+                         shows its error";
         (node.cluster.problems).report(STALLED, "", reason, next_step.to_owned());
+    }
+
+    /// Returns those of the shards `unopened` that have been so for too long.
+    fn long_unopened(&mut self, unopened: Vec<String>, at: Instant) -> Vec<String> {
+        self.unopened.retain(|name, _| unopened.contains(name));
+        let is_late = |name: &String| {
+            let since = *self.unopened.entry(name.clone()).or_insert(at);
+            at - since > self.wait
+        };
+        unopened.into_iter().filter(is_late).collect()
     }
 
     fn late(
@@ -106,5 +132,17 @@ mod tests {
         assert_eq!(late(&noted, 121), ["osl"]);
         noted.uncopied.insert("osl".to_owned(), 10);
         assert!(late(&noted, 122).is_empty());
+    }
+
+    #[test]
+    fn a_new_shard_is_late_until_it_has_an_entry() {
+        let (mut watch, begun) = (Watch::new(Duration::from_secs(5)), runtime::now());
+        let mut late = |unopened: &[&str], seconds| {
+            let unopened = unopened.iter().map(|name| (*name).to_owned()).collect();
+            watch.long_unopened(unopened, begun + Duration::from_secs(seconds))
+        };
+        assert!(late(&["hel"], 0).is_empty() && late(&["hel", "osl"], 100).is_empty());
+        assert_eq!(late(&["hel", "osl"], 121), ["hel"]);
+        assert!(late(&[], 122).is_empty() && late(&["hel"], 123).is_empty());
     }
 }
