@@ -110,6 +110,8 @@ pub(crate) struct FixArrival<'a> {
     pub(crate) speed_mps: Option<f64>,
     /// The previous accepted fix.
     pub(crate) previous: Option<&'a Fix>,
+    /// Set if `previous` is only assumed, because the device has jumped: its last real fix.
+    pub(crate) before_jump: Option<&'a Fix>,
     /// Set while devices are reviewed after a change of the fences: see `engine/review.rs`.
     pub(crate) change: Option<&'a PendingFenceChange>,
     /// See [`GeoEngine::report_every_exit`](crate::GeoEngine::report_every_exit).
@@ -192,7 +194,8 @@ fn enter(
         let was_active = fence.is_active(previous.ts_ms) || !arrival.infers_unseen;
         was_active && fence.is_judged_by(previous) && fence.contains(previous.at)
     };
-    let was_there = visit.is_none() && arrival.change.is_some() && previous.is_some_and(was_at);
+    let last = arrival.before_jump.or(previous);
+    let was_there = visit.is_none() && arrival.change.is_some() && last.is_some_and(was_at);
     let mut visit = visit.unwrap_or_else(|| Visit::of(fence));
     visit.count_contradiction(fence, arrival);
     if was_there || visit.is_decided(fence, arrival) {

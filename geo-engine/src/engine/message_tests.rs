@@ -297,6 +297,21 @@ fn a_device_enters_a_fence_whose_hours_begin_during_the_review_of_another_change
     assert_eq!(send_all(&mut engine, [fix(45, 0.0)]), ["45 geofenceEnter"]);
 }
 
+#[test]
+fn a_device_enters_a_fence_by_a_jump_during_the_review_of_another_change() {
+    let mut engine = engine(r#""name":"Yard""#);
+    send_all(&mut engine, [fix(1, 50_000.0)]);
+    engine.set_fence_change(Some(crate::PendingFenceChange::default()));
+    let arrived = fix(5, 0.0);
+    let mut jump = Some(Suppressed {
+        count: 0,
+        last: Fix::new(arrived.ts_ms - 1, arrived.at),
+        distance_m: 0.0,
+        ids: Vec::new(),
+    });
+    assert_eq!(send(&mut engine, &mut jump, &arrived), ["5 geofenceEnter"]);
+}
+
 /// Otherwise a replica that was restored meanwhile would raise the alert earlier than the others.
 #[test]
 fn a_shorter_dwell_time_counts_at_once_for_a_silent_device() {

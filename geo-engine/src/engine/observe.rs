@@ -69,7 +69,7 @@ impl GeoEngine {
         resend: bool,
         now_ms: i64,
     ) -> Observation {
-        let mut elapsed = Vec::new();
+        let (mut elapsed, mut before_jump) = (Vec::new(), None);
         if let Some(pending) = pending {
             // The leader puts a device at the first of several outliers that agree.
             let is_jump = self.infers_unseen
@@ -83,11 +83,13 @@ impl GeoEngine {
             }
             // The end of a tunnel is no jump, but the leader may not have known the tunnel yet.
             if travel != Some(Travel::Hidden) {
+                let known = is_jump.then(|| self.devices.get(device)).flatten();
+                before_jump = known.map(|tracked| tracked.device.last.clone());
                 self.touch(device, pending);
             }
         }
         elapsed.extend(self.end_silence_with(device, fix));
-        let observation = self.place(device, region, fix, resend, now_ms);
+        let observation = self.place(device, region, (fix, before_jump.as_ref()), resend, now_ms);
         let remark = match observation.class {
             Class::Accepted => None,
             ref class => self.remark_on(device, region, fix, class, now_ms),
@@ -104,7 +106,7 @@ impl GeoEngine {
         &mut self,
         device: &str,
         region: &str,
-        fix: &Fix,
+        (fix, before_jump): (&Fix, Option<&Fix>),
         resend: bool,
         now_ms: i64,
     ) -> Observation {
@@ -121,7 +123,7 @@ impl GeoEngine {
                 None => first,
             };
             self.devices.insert(device.into(), Tracked::new(first));
-            return self.accept(device, region, (fix, fix, id), None, now_ms);
+            return self.accept(device, region, (fix, fix, id), (None, None), now_ms);
         };
         let state = &mut tracked.device;
         let is_remembered = match counts_messages {
@@ -137,14 +139,7 @@ impl GeoEngine {
                 false => state.remember(fix),
             }
             let alerts = state.mark_online(now_ms);
-            let report = ForwardedPosition {
-                distance_m: None,
-                speed_calc_mps: None,
-                odometer_calc_m: state.odometer_m,
-                fences: Vec::new(),
-                suppressed: 0,
-                late: true,
-            };
+            let report = ForwardedPosition::late(state);
             self.schedule(device);
             return Observation {
                 report: Some(report),
@@ -161,7 +156,8 @@ impl GeoEngine {
         let Some(step) = self.step_to(state, &state.last, fix) else {
             return Observation::nothing(Class::Rejected(RejectReason::Outlier));
         };
-        let observation = self.accept(device, region, (fix, sent, id), Some(step), now_ms);
+        let way = (Some(step), before_jump);
+        let observation = self.accept(device, region, (fix, sent, id), way, now_ms);
         Observation {
             judged,
             ..observation
@@ -175,7 +171,7 @@ impl GeoEngine {
         device: &str,
         region: &str,
         (fix, sent, id): (&Fix, &Fix, SentId),
-        step: Option<FixStep>,
+        (step, before_jump): (Option<FixStep>, Option<&Fix>),
         now_ms: i64,
     ) -> Observation {
         let tracked = self.devices.get_mut(device).expect("the fix has a device");
@@ -184,7 +180,6 @@ impl GeoEngine {
         let subject = VisitDevice::of(device, region, fix.ts_ms);
         let previous = step.map(|_| state.last.clone());
         let (step_m, elapsed_ms) = step.map_or((0.0, 0), |step| (step.length_m, step.elapsed_ms));
-        let speed_calc_mps = step.map(|step| step.speed_mps);
         if self.infers_unseen {
             state.end_earlier_call(fix.alarm.as_deref(), fix.ts_ms);
         }
@@ -193,6 +188,7 @@ impl GeoEngine {
             fix,
             speed_mps: step.map_or(fix.speed_mps, |step| step.driven_mps(fix)),
             previous: previous.as_ref(),
+            before_jump,
             change: self.fence_change.as_ref(),
             reports_every_exit: self.reports_every_exit,
             infers_unseen: self.infers_unseen,
@@ -213,7 +209,7 @@ impl GeoEngine {
             || self.settings.is_silent(state.reported.ts_ms, fix)
             || has_news;
         let since_report_m = step.map(|_| from_reported_m);
-        let report = reported.then(|| ForwardedPosition::of(state, since_report_m, speed_calc_mps));
+        let report = reported.then(|| ForwardedPosition::of(state, since_report_m, step));
         if reported {
             let from = step.map(|_| state.reported.at);
             state.reported = TimedPoint::of(fix);

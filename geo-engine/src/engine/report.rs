@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::travel::FixStep;
 use crate::device::TrackedDevice;
 use crate::movement::RejectReason;
 
@@ -43,16 +44,28 @@ impl ForwardedPosition {
     pub(super) fn of(
         state: &TrackedDevice,
         distance_m: Option<f64>,
-        speed_calc_mps: Option<f64>,
+        step: Option<FixStep>,
     ) -> Self {
         let inside = state.visits.iter().filter(|visit| visit.inside);
         ForwardedPosition {
             distance_m,
-            speed_calc_mps,
+            speed_calc_mps: step.map(|step| step.speed_mps),
             odometer_calc_m: state.odometer_m,
             fences: inside.map(|visit| visit.fence.clone()).collect(),
             suppressed: state.suppressed,
             late: false,
+        }
+    }
+
+    /// The report of a fix that is older than the last one in `state`.
+    pub(super) fn late(state: &TrackedDevice) -> Self {
+        ForwardedPosition {
+            distance_m: None,
+            speed_calc_mps: None,
+            odometer_calc_m: state.odometer_m,
+            fences: Vec::new(),
+            suppressed: 0,
+            late: true,
         }
     }
 }

@@ -194,6 +194,7 @@ impl GeoEngine {
                     fix: &assumed,
                     speed_mps: None,
                     previous: None,
+                    before_jump: None,
                     change: self.fence_change.as_ref(),
                     // The flag of the last fix is not stored, so a restored replica would lack it.
                     reports_every_exit: true,
