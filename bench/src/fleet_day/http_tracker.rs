@@ -82,7 +82,6 @@ impl HttpTracker {
                     true => self.route.stand(ts_ms, &mut self.random),
                     false => (self.route).advance(ts_ms, interval.as_secs_f64(), &mut self.random),
                 };
-                fleet.tally.count("taken");
                 post(&mut stream, number, &payload).await?;
                 fleet.tally.delay("puback", due.elapsed());
                 if !fleet.stands(number) {

@@ -127,7 +127,8 @@ impl Tracker {
         }
         let mut inflight = 0;
         while self.plan.borrow().has_network(self.number) {
-            self.take_positions();
+            let plan = *self.plan.borrow();
+            self.take_positions(plan);
             for position in self.stored.iter_mut().take(INFLIGHT_MAX).skip(inflight) {
                 let device = position.device;
                 let topic = format!("gps/r{}/dev-{device}/position", device % REGIONS);
@@ -138,11 +139,15 @@ impl Tracker {
                 inflight += 1;
             }
             client.flush().await?;
-            let is_parked = self.plan.borrow().is_parked;
+            // Positions that cannot be sent are taken later, which leaves the cores to the brokers.
+            let may_send = !plan.is_parked && inflight < INFLIGHT_MAX;
             tokio::select! {
                 filled = client.fill_up_to(READ_BYTES) => filled?,
-                () = sleep_until(self.due), if !is_parked => {}
-                changed = self.plan.changed() => if changed.is_err() { break },
+                () = sleep_until(self.due), if may_send => {}
+                changed = self.plan.changed() => match changed {
+                    Ok(()) => self.take_positions(plan),
+                    Err(_) => break,
+                },
             }
             while let Some(packet) = client.next()? {
                 if let Some(answer) = answer_to(&packet) {
@@ -155,8 +160,8 @@ impl Tracker {
     }
 
     /// Stores the positions that are due, also those of the time without a connection.
-    fn take_positions(&mut self) {
-        let (plan, now) = (*self.plan.borrow(), Instant::now());
+    fn take_positions(&mut self, plan: Plan) {
+        let now = Instant::now();
         while self.due <= now && !plan.is_parked {
             let ts_ms = self.clock.1 + (self.due - self.clock.0).as_millis() as u64;
             let elapsed_s = self.interval.as_secs_f64();
@@ -174,7 +179,6 @@ impl Tracker {
                 was_sent: false,
             });
             self.routes.rotate_left(1);
-            self.fleet.tally.count("taken");
             // After a change of the interval, the devices spread evenly over the new one.
             let is_changed = self.interval != plan.interval;
             let extra = if is_changed { self.random.f64() } else { 0.0 };
