@@ -367,7 +367,9 @@ async fn leave(local: &RegionShards, region: &log::Region, shard: &Shard, is_clo
         return;
     }
     while !current_map.is_followed() {
-        runtime::sleep(Duration::from_millis(1)).await;
+        // A publish may keep the former map while it waits for a redirected one.
+        current_map.notify();
+        runtime::sleep(Duration::from_millis(10)).await;
     }
     let has_clients = local.replicas.dispatch.counters.connections() > 0;
     // If this node was away, the group has no other members any more, and gives no answers. Its
