@@ -2,6 +2,7 @@
 
 mod consumer;
 mod endings;
+mod floods;
 mod habits;
 mod standing;
 mod ticks;

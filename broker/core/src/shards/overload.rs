@@ -18,7 +18,7 @@ use super::Shards;
 
 /// Interval between two measurements.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A node is overloaded while commands wait so long for room in a queue.
+/// A node is overloaded while commands wait so long for room in a queue, or in an entry.
 pub(super) const QUEUE_LATENCY_MAX: Duration = Duration::from_millis(250);
 /// With fewer tasks in line, a late task shows a pause of the machine, and not the load of clients.
 const WAITING_TASKS_MIN: usize = 256;

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 pub(crate) use incoming::ENTRY_FIXES_MAX;
 use incoming::IncomingCommands;
-pub(super) use incoming::{QUEUE_BYTES_MAX, QUEUE_MAX};
+pub(super) use incoming::{COMMANDS_MAX, QUEUE_BYTES_MAX, QUEUE_MAX};
 use meridian_base::runtime::{self, Timer};
 use meridian_base::telemetry;
 use meridian_raft::long_copy;
@@ -60,56 +60,54 @@ pub(crate) async fn run(
     let mut first = 1;
     let mut applied = unapplied.watch();
     while incoming.wait(&unapplied, &leader).await {
-        loop {
-            incoming.refuse_followers(unapplied.admission());
-            if incoming.is_empty() {
-                break;
-            }
-            let (commands, waiters, first_publish) = incoming.take_entry();
-            let count = commands.len();
-            let arrivals = waiters.iter().map(|(arrived, _)| *arrived);
-            let traced = spans::proposed(commands.iter().zip(arrivals));
-            unapplied.add(waiters);
-            let entry = log::Entry {
-                proposed_at_ms: 0,
-                lag_ms: 0,
-                absence_delay_ms: 0,
-                commands,
-                node: node.0,
-                boot,
-                first,
-            };
-            first += count as u64;
-            // Only an entry with a single command can have more than a few megabytes.
-            let bytes = if count == 1 { entry.encoded_len() } else { 0 };
-            let entry = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
-            let waits = (&mut applied, &mut timer);
-            let put = put(
-                &leader,
-                &unapplied,
-                waits,
-                &mut incoming,
-                &entry,
-                (boot, first),
-            );
-            if !put.await {
-                return;
-            }
-            if let Some(traced) = traced {
-                traced.flushed();
-            }
-            if let Some(arrived) = first_publish {
-                publish_commit.record(runtime::since(arrived));
-            }
-            // The entry is committed. The pipeline waits for this node to apply it only if too many
-            // commands are not applied yet.
-            let behind = first.saturating_sub(UNAPPLIED_MAX as u64);
-            while *applied.borrow() < behind {
-                tokio::select! {
-                    biased;
-                    changed = applied.changed() => if changed.is_err() { return },
-                    () = runtime::sleep(POLL_INTERVAL) => unapplied.give_up_on_publishers(),
-                }
+        incoming.refuse_followers(unapplied.admission());
+        if incoming.is_empty() {
+            continue;
+        }
+        let (commands, waiters, first_publish) = incoming.take_entry();
+        let count = commands.len();
+        let arrivals = waiters.iter().map(|(arrived, _)| *arrived);
+        let traced = spans::proposed(commands.iter().zip(arrivals));
+        unapplied.add(waiters);
+        let entry = log::Entry {
+            proposed_at_ms: 0,
+            lag_ms: 0,
+            absence_delay_ms: 0,
+            commands,
+            node: node.0,
+            boot,
+            first,
+        };
+        first += count as u64;
+        // Only an entry with a single command can have more than a few megabytes.
+        let bytes = if count == 1 { entry.encoded_len() } else { 0 };
+        let entry = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
+        let waits = (&mut applied, &mut timer);
+        let put = put(
+            &leader,
+            &unapplied,
+            waits,
+            &mut incoming,
+            &entry,
+            (boot, first),
+        );
+        if !put.await {
+            return;
+        }
+        if let Some(traced) = traced {
+            traced.flushed();
+        }
+        if let Some(arrived) = first_publish {
+            publish_commit.record(runtime::since(arrived));
+        }
+        // The entry is committed. The pipeline waits for this node to apply it only if too many
+        // commands are not applied yet.
+        let behind = first.saturating_sub(UNAPPLIED_MAX as u64);
+        while *applied.borrow() < behind {
+            tokio::select! {
+                biased;
+                changed = applied.changed() => if changed.is_err() { return },
+                () = runtime::sleep(POLL_INTERVAL) => unapplied.give_up_on_publishers(),
             }
         }
     }

@@ -9,6 +9,9 @@
 //! elements without waiting again. The first element holds all these credits, so a sender that adds
 //! no more elements blocks no other one.
 //!
+//! Thousands of senders may wait. So a batch waits once for all its elements, and an element that
+//! concerns all senders may overtake them.
+//!
 //! The receiver runs in another thread than the clients. While it waits for a batch tick, it is not
 //! woken for each element that waits for this tick, too.
 
@@ -31,6 +34,8 @@ const UNSEEN_BYTES_MAX: usize = 4 << 10;
 /// The sending side of the queue.
 pub(crate) struct CommandQueue<T> {
     sender: mpsc::Sender<Queued<T>>,
+    /// `room` bounds it.
+    overtaking: mpsc::UnboundedSender<Queued<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
     credits: Arc<Semaphore>,
@@ -42,6 +47,7 @@ pub(crate) struct CommandQueue<T> {
 /// The receiving side of the queue.
 pub struct QueueReceiver<T> {
     elements: mpsc::Receiver<Queued<T>>,
+    overtaking: mpsc::UnboundedReceiver<Queued<T>>,
     wake: Arc<Notify>,
 }
 
@@ -69,9 +75,11 @@ pub(crate) fn queue<T>(
     waits_for_tick: fn(&T) -> bool,
 ) -> (CommandQueue<T>, QueueReceiver<T>) {
     let (sender, elements) = mpsc::channel(count_max);
+    let (overtaking, overtakers) = mpsc::unbounded_channel();
     let wake = Arc::new(Notify::new());
     let queue = CommandQueue {
         sender,
+        overtaking,
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
         credits: Arc::new(Semaphore::new(0)),
@@ -79,7 +87,12 @@ pub(crate) fn queue<T>(
         waits_for_tick,
         wake: Arc::clone(&wake),
     };
-    (queue, QueueReceiver { elements, wake })
+    let receiver = QueueReceiver {
+        elements,
+        overtaking: overtakers,
+        wake,
+    };
+    (queue, receiver)
 }
 
 /// Creates a queue with so many credits. The receiver must call [`Queued::free_credits`].
@@ -124,6 +137,16 @@ impl<T> CommandQueue<T> {
         }
     }
 
+    /// Adds an element before those that the receiver has not taken yet. Returns it if its bytes
+    /// have no room now.
+    pub(crate) fn try_overtake(&self, element: T, bytes: usize) -> Result<(), T> {
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes)) else {
+            return Err(element);
+        };
+        let _stopped = self.overtaking.send(Queued::new(element, room, None));
+        Ok(())
+    }
+
     /// Number of the elements that the receiver has not taken yet.
     pub(crate) fn len(&self) -> usize {
         self.sender.max_capacity() - self.sender.capacity()
@@ -165,6 +188,25 @@ impl<T> CommandQueue<T> {
             credits,
         })
     }
+
+    /// Waits once for the room of elements with these sizes. They must not be more than the queue
+    /// holds. Returns `None` if the node stops.
+    pub(crate) async fn reserve_all(&self, sizes: &[usize]) -> Option<Vec<QueueSlot<'_, T>>> {
+        let wait = self.waits.begin(runtime::now());
+        let room = Arc::clone(&self.room).acquire_many_owned(self.weight(sizes.iter().sum()));
+        let mut room = room.await.ok()?;
+        let slots = self.sender.reserve_many(sizes.len()).await.ok()?;
+        wait.succeed(runtime::now());
+        let with_room = |(slot, bytes): (_, &usize)| {
+            Some(QueueSlot {
+                queue: self,
+                slot,
+                room: room.split(room.num_permits().min(*bytes))?,
+                credits: None,
+            })
+        };
+        slots.zip(sizes).map(with_room).collect()
+    }
 }
 
 impl<T> QueueSlot<'_, T> {
@@ -186,7 +228,21 @@ impl<T> QueueReceiver<T> {
         taken: &mut Vec<Queued<T>>,
         count_max: usize,
     ) -> usize {
-        self.elements.recv_many(taken, count_max).await
+        tokio::select! {
+            biased;
+            Some(first) = self.overtaking.recv() => {
+                taken.push(first);
+                1
+            }
+            count = self.elements.recv_many(taken, count_max) => count,
+        }
+    }
+
+    /// Puts the elements that overtake before those in `taken`.
+    pub(crate) fn take_overtaking(&mut self, taken: &mut Vec<Queued<T>>) {
+        while let Ok(next) = self.overtaking.try_recv() {
+            taken.insert(0, next);
+        }
     }
 
     /// Takes an element that has arrived.
@@ -334,6 +390,28 @@ mod tests {
         };
         credit.send('b');
         assert_eq!(*receiver.try_recv().unwrap(), 'b');
+    }
+
+    #[test]
+    fn a_batch_waits_once_and_an_item_may_overtake_a_full_queue() {
+        let (queue, mut receiver) = queue(3, 1000, |_| false);
+        "abc"
+            .chars()
+            .for_each(|one| queue.try_send(one, 1).unwrap());
+        let mut batch = pin!(queue.reserve_all(&[10, 20]));
+        let mut later = pin!(queue.reserve(1, 0));
+        assert!(batch.as_mut().now_or_never().is_none() && later.as_mut().now_or_never().is_none());
+        assert_eq!(queue.try_overtake('!', 999), Err('!'));
+        queue.try_overtake('!', 1).unwrap();
+        let mut taken = Vec::new();
+        receiver.fill(&mut taken, 2);
+        receiver.take_overtaking(&mut taken);
+        assert!(later.as_mut().now_or_never().is_none());
+        let slots = batch.now_or_never().flatten().expect("there is room");
+        (slots.into_iter().zip(['d', 'e'])).for_each(|(slot, one)| slot.send(one));
+        receiver.fill(&mut taken, 9);
+        assert_eq!(String::from_iter(taken.iter().map(|one| **one)), "!abcde");
+        assert_eq!(taken[5].bytes(), 20);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! `connection, service ─► **submit** ─► queue ─► pipeline, fixes`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use meridian_shard::{Reply, log};
 use tokio::sync::oneshot;
 
 use super::fixes_queue::FixesPublish;
+use super::pipeline::{COMMANDS_MAX, QUEUE_MAX};
 use super::proposal::{CommandRefusal, Proposal, Waiter};
 use super::queue::{CommandQueue, QueueSlot};
 use super::{COMMAND_TIMEOUT, QUEUE_TIMEOUT, Shard, overload, room_waits};
@@ -111,17 +113,47 @@ impl Shard {
     /// to the client's socket. If the log stands still for long, for example without a leader,
     /// the command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
-        // Each fix of a batch comes here, so only the wait for room is boxed.
-        if let Some(slot) = self.free_slot_for(&proposal) {
-            slot.send(proposal);
-            return true;
+        // Only the wait for room is boxed.
+        match self.submit_at_once(proposal) {
+            Ok(()) => true,
+            Err(proposal) => self.submit_when_there_is_room(proposal).await,
         }
-        self.submit_when_there_is_room(proposal).await
     }
 
-    fn free_slot_for(&self, proposal: &Proposal) -> Option<QueueSlot<'_, Box<Proposal>>> {
+    /// Returns the command if it has to wait for room.
+    pub(crate) fn submit_at_once(&self, proposal: Box<Proposal>) -> Result<(), Box<Proposal>> {
         let bytes = proposal.command.encoded_len();
-        self.proposals.try_reserve(bytes, 0)
+        // Behind all publishers, a handover would take fewer messages than they add meanwhile.
+        let is_handover = matches!(proposal.command, log::command::Body::Enqueue(_));
+        if is_handover && self.proposals.len() >= COMMANDS_MAX {
+            return self.proposals.try_overtake(proposal, bytes);
+        }
+        let Some(slot) = self.proposals.try_reserve(bytes, 0) else {
+            return Err(proposal);
+        };
+        slot.send(proposal);
+        Ok(())
+    }
+
+    /// Does the same as [`Shard::submit_with`] for a batch, which waits for room only once. Returns
+    /// false if it has refused commands.
+    #[runtime::boxed_future]
+    pub(crate) async fn submit_batch(&self, mut batch: VecDeque<Box<Proposal>>) -> bool {
+        while !batch.is_empty() {
+            let sizes = batch.iter().map(|proposal| proposal.command.encoded_len());
+            let sizes = Vec::from_iter(sizes.take(QUEUE_MAX));
+            let Ok(Some(slots)) = self.wait_in_line(self.proposals.reserve_all(&sizes)).await
+            else {
+                for proposal in batch {
+                    let refused = Err(CommandRefusal::Unavailable);
+                    proposal.waiter.answer(refused, &self.admission);
+                }
+                return false;
+            };
+            let placed = slots.into_iter().zip(batch.drain(..sizes.len()));
+            placed.for_each(|(slot, proposal)| slot.send(proposal));
+        }
+        true
     }
 
     #[runtime::boxed_future]
@@ -142,8 +174,6 @@ impl Shard {
         }
     }
 
-    /// Waits for room in `queue` as long as the log makes progress. A refusal would end the
-    /// connection of the client, whose return would add to the load.
     async fn wait_for_room<'a, T>(
         &self,
         queue: &'a CommandQueue<T>,
@@ -153,10 +183,14 @@ impl Shard {
         if let Some(slot) = queue.try_reserve(bytes, credits) {
             return Ok(Some(slot));
         }
-        let (begun, reserved) = (runtime::now(), queue.reserve(bytes, credits));
-        let slot = self
-            .timeout_without_progress(QUEUE_TIMEOUT, reserved)
-            .await?;
+        self.wait_in_line(queue.reserve(bytes, credits)).await
+    }
+
+    /// Waits for room in a queue as long as the log makes progress. A refusal would end the
+    /// connection of the client, whose return would add to the load.
+    async fn wait_in_line<T>(&self, room: impl Future<Output = T>) -> Result<T, runtime::TimedOut> {
+        let begun = runtime::now();
+        let slot = self.timeout_without_progress(QUEUE_TIMEOUT, room).await?;
         if runtime::since(begun) >= overload::QUEUE_LATENCY_MAX {
             self.machine.unapplied.note_long_wait();
         }
@@ -189,7 +223,7 @@ impl Shard {
         self.machine.unapplied.time_without_progress()
     }
 
-    /// The longest wait for room in a queue since the last call.
+    /// The longest wait for room in a queue, or in an entry, since the last call.
     pub(super) fn take_longest_wait(&self) -> Duration {
         let is_stalled = self.machine.unapplied.is_stalled();
         let longest = |waits: &room_waits::RoomWaits| match is_stalled {
@@ -197,7 +231,9 @@ impl Shard {
             true => waits.take_longest_ended(),
             false => (waits.take_longest_ended()).max(waits.longest_present(runtime::now())),
         };
-        longest(self.proposals.waits()).max(longest(self.fixes.waits()))
+        let for_entry = (!is_stalled).then(|| self.machine.unapplied.wait_for_entry());
+        let for_queue = longest(self.proposals.waits()).max(longest(self.fixes.waits()));
+        for_queue.max(for_entry.unwrap_or_default())
     }
 
     /// Whether many commands wait for the log. The fixes of the leader's own clients then go in

@@ -47,6 +47,8 @@ struct WaitingCommands {
     answered: Instant,
     /// The end of the last [`OVERLOAD_WINDOW`].
     overloaded_until: Option<Instant>,
+    /// See [`Unapplied::note_wait_for_entry`].
+    wait_for_entry: Duration,
 }
 
 impl Unapplied {
@@ -57,6 +59,7 @@ impl Unapplied {
                 waiters: VecDeque::new(),
                 answered: runtime::now(),
                 overloaded_until: None,
+                wait_for_entry: Duration::ZERO,
             }),
             next: watch::channel(1).0,
             answering: Mutex::new(()),
@@ -142,6 +145,18 @@ impl Unapplied {
         if runtime::since(waiting.answered) < STALL_TIMEOUT {
             waiting.overloaded_until = Some(waiting.answered + OVERLOAD_WINDOW);
         }
+    }
+
+    /// Records how long the last publish in the newest entry has waited; zero unless it is full.
+    pub(super) fn note_wait_for_entry(&self, wait: Duration) {
+        self.waiting.lock().wait_for_entry = wait;
+        if wait >= super::overload::QUEUE_LATENCY_MAX {
+            self.note_long_wait();
+        }
+    }
+
+    pub(super) fn wait_for_entry(&self) -> Duration {
+        self.waiting.lock().wait_for_entry
     }
 
     /// Whether the log stands still. One that is slow but makes progress does not.

@@ -374,6 +374,8 @@ impl Tracking {
         // one is sent again.
         let mut refused: BTreeSet<String> = BTreeSet::new();
         let (mut moves, mut elsewhere) = (BTreeMap::new(), BTreeSet::new());
+        // The commands from the first one on that has found no room.
+        let (mut without_room, mut has_stalled) = (VecDeque::new(), false);
         let mut items = items.into_iter();
         loop {
             if waiting.len() % PREFETCHED_MAX == 0 && items.len() >= PREFETCHED_MIN {
@@ -382,12 +384,8 @@ impl Tracking {
             let Some((item, publisher)) = items.next() else {
                 break;
             };
-            self.wait_for_hold(shard, &item).await;
-            let is_refused = |(region, device): (&str, &str)| {
-                refused.contains(&*self.device_key(region, device))
-            };
-            let is_behind =
-                !refused.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_refused);
+            has_stalled |= !self.wait_for_hold(shard, &item, &mut without_room).await;
+            let is_behind = has_stalled || self.is_of_any(&item, &refused);
             // The other node will send the batch again.
             let is_given_up = batch.is_some() && runtime::since(begun) > JUDGE_TIMEOUT;
             if is_given_up || is_behind || !shard.has_replica() {
@@ -419,12 +417,16 @@ impl Tracking {
             let proposal = Box::new(Proposal {
                 command,
                 connection,
-                waiter: waiter(device.clone(), publisher, wait, done),
+                waiter: waiter(device, publisher, wait, done),
             });
-            if !shard.submit_with(proposal).await {
-                refused.extend(device);
-            }
+            without_room.extend(match without_room.is_empty() {
+                true => shard.submit_at_once(proposal).err(),
+                false => Some(proposal),
+            });
             waiting.push(Ok(Some(answer)));
+        }
+        if !without_room.is_empty() {
+            shard.submit_batch(without_room).await;
         }
         waiting
     }
@@ -463,13 +465,28 @@ impl Tracking {
         elsewhere.contains(&*key)
     }
 
-    /// Waits while the fixes of the device of `item` are held back for a repair.
-    async fn wait_for_hold(&self, shard: &Shard, item: &FixesItem) {
+    fn is_of_any(&self, item: &FixesItem, devices: &BTreeSet<String>) -> bool {
+        let is_one = |(region, device)| devices.contains(&*self.device_key(region, device));
+        !devices.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_one)
+    }
+
+    /// Waits while the fixes of the device of `item` are held back for a repair. The repair waits
+    /// for the `judged` commands, so these are submitted first. Returns false if that has failed.
+    async fn wait_for_hold(
+        &self,
+        shard: &Shard,
+        item: &FixesItem,
+        judged: &mut VecDeque<Box<Proposal>>,
+    ) -> bool {
         if shard.hold.is_active()
             && let Some((region, device)) = self.geo.input(&item.message.topic)
         {
+            if !shard.submit_batch(std::mem::take(judged)).await {
+                return false;
+            }
             shard.hold.wait_for(&self.device_key(region, device)).await;
         }
+        true
     }
 
     /// Returns the engine's key for a device.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_shard::{Admission, log};
@@ -19,7 +19,7 @@ use crate::shards::ticks::{TickPhase, Ticks};
 use crate::shards::unapplied::Unapplied;
 
 /// Maximum number of commands in one entry.
-const COMMANDS_MAX: usize = 1024;
+pub(crate) const COMMANDS_MAX: usize = 1024;
 /// Maximum size of one entry, unless its first command alone is larger.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of fixes in one entry, unless its first command alone has more. The shard's other
@@ -58,6 +58,23 @@ impl IncomingCommands {
 
     /// Waits for commands, and for their tick or round. Returns false if there will be no more.
     pub(super) async fn wait(&mut self, unapplied: &Unapplied, leader: &Leader) -> bool {
+        // The rest of a full entry waits no longer, but shares its entry with the next commands.
+        if self.is_empty() && !self.wait_for_first(unapplied, leader).await {
+            return false;
+        }
+        // In this order, no node is awaited whose batch is still in the queue.
+        leader.peer_batches.begin_entry();
+        self.queue.take_overtaking(&mut self.proposals);
+        self.queue.fill(&mut self.proposals, COMMANDS_MAX);
+        let last = self.proposals.get(COMMANDS_MAX - 1);
+        let last = last.filter(|last| is_publish(&last.command));
+        let wait = last.map_or(Duration::ZERO, |last| runtime::since(last.arrived));
+        unapplied.note_wait_for_entry(wait);
+        true
+    }
+
+    async fn wait_for_first(&mut self, unapplied: &Unapplied, leader: &Leader) -> bool {
+        unapplied.note_wait_for_entry(Duration::ZERO);
         loop {
             let waits = unapplied.has_waiters();
             tokio::select! {
@@ -76,9 +93,6 @@ impl IncomingCommands {
         if !is_due && self.may_wait() && self.rounds.delays(self.proposals.len(), runtime::now()) {
             runtime::sleep(ROUND_DELAY).await;
         }
-        // In this order, no node is awaited whose batch is still in the queue.
-        leader.peer_batches.begin_entry();
-        self.queue.fill(&mut self.proposals, COMMANDS_MAX);
         true
     }
 
