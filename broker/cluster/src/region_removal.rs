@@ -366,9 +366,12 @@ async fn leave(local: &RegionShards, region: &log::Region, shard: &Shard, is_clo
     if local.groups.shards.map().stage(&region.name).is_none() {
         return;
     }
+    let redirects = &local.replicas.tracking.redirects;
     while !current_map.is_followed() {
         // A publish may keep the former map while it waits for a redirected one.
-        current_map.notify();
+        if !redirects.are_done(redirects.queued()) {
+            current_map.notify();
+        }
         runtime::sleep(Duration::from_millis(10)).await;
     }
     let has_clients = local.replicas.dispatch.counters.connections() > 0;
@@ -378,8 +381,8 @@ async fn leave(local: &RegionShards, region: &log::Region, shard: &Shard, is_clo
     while may_be_under_way && !is_drained(shard).await && !is_region_gone(local, region) {
         runtime::sleep(POLL_INTERVAL).await;
     }
-    let redirected = local.replicas.tracking.redirects.queued();
-    while !local.replicas.tracking.redirects.are_done(redirected) {
+    let redirected = redirects.queued();
+    while !redirects.are_done(redirected) {
         // Redirected publications wait until a shard accepts them.
         current_map.notify();
         runtime::sleep(Duration::from_millis(10)).await;

@@ -152,11 +152,17 @@ pub(super) async fn transfer(
         counted: _until_it_is_there,
         ..
     } = admitted;
-    for settle in expired {
+    let mut expired = expired.into_iter().peekable();
+    while let Some(settle) = expired.next() {
         let count = settle.settled.len() as u64;
         metrics::counter!("meridian_messages_dropped_total", "reason" => "expired")
             .increment(count);
-        home.submit(log::command::Body::Settle(settle)).await;
+        let settle = log::command::Body::Settle(settle);
+        match expired.peek() {
+            Some(_) => home.submit(settle).await,
+            // The parts need the room, and would overtake a command in the queue.
+            None => drop(propose(home, settle, &mut stop).await?),
+        }
     }
     let taken_back = source.state.lock().taken_back().to_vec();
     for part in parts {

@@ -240,8 +240,9 @@ impl<T> QueueReceiver<T> {
 
     /// Puts the elements that overtake before those in `taken`.
     pub(crate) fn take_overtaking(&mut self, taken: &mut Vec<Queued<T>>) {
-        while let Ok(next) = self.overtaking.try_recv() {
-            taken.insert(0, next);
+        if !self.overtaking.is_empty() {
+            let overtaking = std::iter::from_fn(|| self.overtaking.try_recv().ok());
+            taken.splice(..0, overtaking);
         }
     }
 
@@ -403,6 +404,7 @@ mod tests {
         assert!(batch.as_mut().now_or_never().is_none() && later.as_mut().now_or_never().is_none());
         assert_eq!(queue.try_overtake('!', 999), Err('!'));
         queue.try_overtake('!', 1).unwrap();
+        queue.try_overtake('?', 1).unwrap();
         let mut taken = Vec::new();
         receiver.fill(&mut taken, 2);
         receiver.take_overtaking(&mut taken);
@@ -410,8 +412,8 @@ mod tests {
         let slots = batch.now_or_never().flatten().expect("there is room");
         (slots.into_iter().zip(['d', 'e'])).for_each(|(slot, one)| slot.send(one));
         receiver.fill(&mut taken, 9);
-        assert_eq!(String::from_iter(taken.iter().map(|one| **one)), "!abcde");
-        assert_eq!(taken[5].bytes(), 20);
+        assert_eq!(String::from_iter(taken.iter().map(|one| **one)), "!?abcde");
+        assert_eq!(taken[6].bytes(), 20);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_base::runtime;
@@ -21,6 +21,8 @@ use super::{COMMAND_TIMEOUT, QUEUE_TIMEOUT, Shard, overload, room_waits};
 
 /// Waiting commands from which a shard has a [backlog](Shard::has_backlog).
 const BACKLOG_MIN: usize = 128;
+/// Larger commands do not overtake, because they could fill each entry.
+const OVERTAKING_BYTES_MAX: usize = 256 << 10;
 
 /// [`Waiter::Reply`] or [`Waiter::ReplyAtTick`].
 type ReplyWaiter = fn(oneshot::Sender<Result<Reply, CommandRefusal>>) -> Waiter;
@@ -125,7 +127,7 @@ impl Shard {
         let bytes = proposal.command.encoded_len();
         // Behind all publishers, a handover would take fewer messages than they add meanwhile.
         let is_handover = matches!(proposal.command, log::command::Body::Enqueue(_));
-        if is_handover && self.proposals.len() >= COMMANDS_MAX {
+        if is_handover && bytes <= OVERTAKING_BYTES_MAX && self.proposals.len() >= COMMANDS_MAX {
             return self.proposals.try_overtake(proposal, bytes);
         }
         let Some(slot) = self.proposals.try_reserve(bytes, 0) else {
@@ -135,15 +137,24 @@ impl Shard {
         Ok(())
     }
 
-    /// Does the same as [`Shard::submit_with`] for a batch, which waits for room only once. Returns
-    /// false if it has refused commands.
+    /// Does the same as [`Shard::submit_with`] for a batch, which waits for room only once, and at
+    /// most until `deadline`. Returns false if it has refused commands.
     #[runtime::boxed_future]
-    pub(crate) async fn submit_batch(&self, mut batch: VecDeque<Box<Proposal>>) -> bool {
+    pub(crate) async fn submit_batch(
+        &self,
+        mut batch: VecDeque<Box<Proposal>>,
+        deadline: Option<Instant>,
+    ) -> bool {
         while !batch.is_empty() {
             let sizes = batch.iter().map(|proposal| proposal.command.encoded_len());
             let sizes = Vec::from_iter(sizes.take(QUEUE_MAX));
-            let Ok(Some(slots)) = self.wait_in_line(self.proposals.reserve_all(&sizes)).await
-            else {
+            let room = self.wait_in_line(self.proposals.reserve_all(&sizes));
+            let left = deadline.map(|at| at.saturating_duration_since(runtime::now()));
+            let room = match left {
+                Some(left) => runtime::timeout(left, room).await.flatten(),
+                None => room.await,
+            };
+            let Ok(Some(slots)) = room else {
                 for proposal in batch {
                     let refused = Err(CommandRefusal::Unavailable);
                     proposal.waiter.answer(refused, &self.admission);

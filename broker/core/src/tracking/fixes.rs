@@ -368,7 +368,7 @@ impl Tracking {
         items: Vec<(FixesItem, Option<Publisher>)>,
         batch: Option<PeerBatch>,
     ) -> Vec<Result<Awaited, CommandRefusal>> {
-        let begun = runtime::now();
+        let deadline = batch.map(|_| runtime::now() + JUDGE_TIMEOUT);
         let mut waiting = Vec::with_capacity(items.len());
         // Devices with a refused publish. Later publishes must not be accepted before the refused
         // one is sent again.
@@ -387,7 +387,7 @@ impl Tracking {
             has_stalled |= !self.wait_for_hold(shard, &item, &mut without_room).await;
             let is_behind = has_stalled || self.is_of_any(&item, &refused);
             // The other node will send the batch again.
-            let is_given_up = batch.is_some() && runtime::since(begun) > JUDGE_TIMEOUT;
+            let is_given_up = deadline.is_some_and(|deadline| runtime::now() > deadline);
             if is_given_up || is_behind || !shard.has_replica() {
                 waiting.push(Err(CommandRefusal::Unavailable));
                 continue;
@@ -426,7 +426,7 @@ impl Tracking {
             waiting.push(Ok(Some(answer)));
         }
         if !without_room.is_empty() {
-            shard.submit_batch(without_room).await;
+            shard.submit_batch(without_room, deadline).await;
         }
         waiting
     }
@@ -481,7 +481,7 @@ impl Tracking {
         if shard.hold.is_active()
             && let Some((region, device)) = self.geo.input(&item.message.topic)
         {
-            if !shard.submit_batch(std::mem::take(judged)).await {
+            if !shard.submit_batch(std::mem::take(judged), None).await {
                 return false;
             }
             shard.hold.wait_for(&self.device_key(region, device)).await;

@@ -66,8 +66,8 @@ impl IncomingCommands {
         leader.peer_batches.begin_entry();
         self.queue.take_overtaking(&mut self.proposals);
         self.queue.fill(&mut self.proposals, COMMANDS_MAX);
-        let last = self.proposals.get(COMMANDS_MAX - 1);
-        let last = last.filter(|last| is_publish(&last.command));
+        let full = self.proposals.get(..COMMANDS_MAX).unwrap_or_default();
+        let last = full.iter().rfind(|one| is_publish(&one.command));
         let wait = last.map_or(Duration::ZERO, |last| runtime::since(last.arrived));
         unapplied.note_wait_for_entry(wait);
         true
