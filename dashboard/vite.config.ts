@@ -1,5 +1,4 @@
 import { readdirSync, realpathSync } from 'node:fs';
-import { resolve } from 'node:path';
 
 import type { ProxyOptions } from 'vite';
 import { defineConfig } from 'vitest/config';
@@ -19,7 +18,6 @@ const OF_NODE = ['/api', '/metrics', '/openapi.json', '/healthz', '/map.pmtiles'
 // The names have no hashes: the files are committed, and the node has a fixed route for each.
 export default defineConfig({
   plugins: [placeNames(), serviceWorker('src/service-worker.js', readdirSync('public').sort())],
-  resolve: { alias: { '../zip/zipToArrayBuffer.js': resolve('src/reports/zip.ts') } },
   server: {
     host: '127.0.0.1',
     // scripts/dashboard links the packages from a folder that all checkouts share.
@@ -31,7 +29,7 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     chunkSizeWarningLimit: 1700,
-    rollupOptions: {
+    rolldownOptions: {
       input: { dashboard: 'index.html', track: 'track.html' },
       // TanStack Query marks its modules with "use client", which only matters on a server.
       checks: { moduleLevelDirective: false },
@@ -44,6 +42,6 @@ export default defineConfig({
     },
     cssCodeSplit: false,
   },
-  worker: { format: 'es', rollupOptions: { output: { entryFileNames: '[name].js' } } },
+  worker: { format: 'es', rolldownOptions: { output: { entryFileNames: '[name].js' } } },
   test: { include: ['src/**/*.test.ts'], pool: 'threads', maxWorkers: 1 },
 });

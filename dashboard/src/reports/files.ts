@@ -1,6 +1,7 @@
 // A report as CSV and XLSX, and tracks as GPX. The page loads this file when it is needed first.
 
-import writeExcelFile, { type Cell, type Feature } from 'write-excel-file/universal';
+// The other exports start workers from texts, which the security policy of the page forbids.
+import writeExcelFile, { type Cell } from 'write-excel-file/universal-single-thread';
 
 import type { Fix } from '../api/types';
 import { distanceM } from '../geo/geo';
@@ -59,21 +60,6 @@ export function csvOf({ columns, rows }: Table, words: Words): Blob {
   return new Blob(['\ufeff', ...lines], { type: 'text/csv' });
 }
 
-/** A reader takes `_x000D_` for one character, unless its first `_` is written in that way, too. */
-const xlsxText = (text: string): Cell => ({
-  value: text.replace(/_(?=x[\da-f]{1,4}_)/gi, '_x005F_'),
-  type: String,
-});
-
-/** The buttons that sort and filter the first sheet. */
-function filterOf({ columns, rows }: Table): Feature<Blob> {
-  const lastColumn = String.fromCharCode('A'.charCodeAt(0) + columns.length - 1);
-  const filter = `<autoFilter ref="A1:${lastColumn}${rows.length + 1}"/>`;
-  const transform = (xml: string, _: unknown, { sheetIndex }: { sheetIndex: number }) =>
-    sheetIndex === 0 ? xml.replace('</sheetData>', `</sheetData>${filter}`) : xml;
-  return { files: { transform: { 'xl/worksheets/sheet{id}.xml': { transform } } } };
-}
-
 /** `notes` say which period and vehicles the report has, and stand on a sheet of their own. */
 export function xlsxOf(table: Table, notes: string[], words: Words): Promise<Blob> {
   const { columns, rows } = table;
@@ -81,7 +67,7 @@ export function xlsxOf(table: Table, notes: string[], words: Words): Promise<Blo
     const { measure } = columns[at]!;
     if (value === null) return null;
     if (measure === 'date') return { value: new Date(value), format: 'yyyy-mm-dd' };
-    if (typeof value === 'string') return xlsxText(value);
+    if (typeof value === 'string') return value;
     if (measure !== 'time') return amountOf(value, measure, words);
     // A cell has no time zone, so it gets the time that the clocks showed.
     return { value: new Date(value + offsetMs(value, words.zone)), format: 'yyyy-mm-dd hh:mm:ss' };
@@ -92,19 +78,20 @@ export function xlsxOf(table: Table, notes: string[], words: Words): Promise<Blo
     if (typeof sum !== 'number') return null;
     return { value: amountOf(sum, columns[at]!.measure, words), fontWeight: 'bold' };
   });
-  return writeExcelFile(
-    [
-      {
-        sheet: words.t('report.sheet'),
-        // The empty row keeps the sums out of the range that is sorted.
-        data: [titles, ...rows.map(({ values }) => values.map(cell)), [], totals],
-        columns: columns.map(() => ({ width: COLUMN_CHARACTERS })),
-        stickyRowsCount: 1,
+  return writeExcelFile([
+    {
+      sheet: words.t('report.sheet'),
+      // The empty row keeps the sums out of the range that is sorted.
+      data: [titles, ...rows.map(({ values }) => values.map(cell)), [], totals],
+      columns: columns.map(() => ({ width: COLUMN_CHARACTERS })),
+      stickyRowsCount: 1,
+      autoFilter: {
+        from: { row: 1, column: 1 },
+        to: { row: rows.length + 1, column: columns.length },
       },
-      { sheet: words.t('report.notes'), data: notes.map((note) => [xlsxText(note)]) },
-    ],
-    { features: [filterOf(table)] },
-  ).toBlob();
+    },
+    { sheet: words.t('report.notes'), data: notes.map((note) => [note]) },
+  ]).toBlob();
 }
 
 /** XML has no way to write most control characters. */
