@@ -74,8 +74,9 @@ def openssl(*arguments, folder):
 def make_certificates(folder, names="DNS:localhost,IP:127.0.0.1"):
     """Makes an authority, and a certificate for `names`: ca.pem, server.pem and server.key."""
     new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+    # Python's default context refuses an authority without a key usage.
     openssl("req", "-x509", *new_key, "-keyout", "ca.key", "-days", "2", "-subj", "/CN=Test CA",
-            "-out", "ca.pem", folder=folder)
+            "-addext", "keyUsage=critical,keyCertSign,cRLSign", "-out", "ca.pem", folder=folder)
     openssl("req", "-new", *new_key, "-keyout", "server.key", "-subj", "/CN=localhost",
             "-out", "server.csr", folder=folder)
     extensions = f"subjectAltName={names}\nbasicConstraints=CA:FALSE\n"

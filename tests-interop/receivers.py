@@ -15,7 +15,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from email.message import EmailMessage
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
@@ -42,10 +42,8 @@ if (body) {
 } else process.stdout.write(own.getPublicKey('base64url'));
 """
 
-T = TypeVar("T")
 
-
-def until(find: Callable[[], T | None]) -> T:
+def until[T](find: Callable[[], T | None]) -> T:
     """Returns the first result of `find` that is true."""
     deadline = time.monotonic() + WAIT_TIMEOUT_S
     while not (found := find()):

@@ -53,7 +53,7 @@ class Fleet:
     def is_named_in(self, text: str) -> bool:
         return bool(re.search(rf"{self.name}(?!s)", text))
 
-    def ghost(self) -> "Fleet":
+    def ghost(self) -> Fleet:
         """A fleet that does not exist, with names of the same form and length."""
         chosen = {kind: value if kind in ("web", "past") else value[:-1] + "99999"
                   if kind == "alert" else value[:-6] + "999999"

@@ -136,7 +136,7 @@ class Client:
         packet = self.paho._in_packet["packet"] if flags.is_disconnect_packet_from_server else b""
         self.end_code = packet[0] if packet else reason.value
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -41,7 +41,7 @@ class Client:
         self.paho.loop_start()
         assert not self.acks.get(timeout=WAIT_S).is_failure
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -29,12 +29,12 @@ class Tracker:
         self.fixes: list[dict[str, Any]] = []
         self.go(30, 0)
 
-    def skip(self, seconds: int, way_m: float) -> "Tracker":
+    def skip(self, seconds: int, way_m: float) -> Tracker:
         self.seconds += seconds
         self.north_m += way_m
         return self
 
-    def go(self, seconds: int, mps: float, **fields: Any) -> "Tracker":
+    def go(self, seconds: int, mps: float, **fields: Any) -> Tracker:
         for _ in range(seconds // 30):
             self.skip(30, 30 * mps)
             self.fixes.append({"ts": self.seconds, "lat": 60 + self.north_m / 111_195.08,

@@ -49,7 +49,7 @@ class Figures:
     delays_us: dict[str, collections.Counter[int]] = dataclasses.field(
         default_factory=lambda: collections.defaultdict(collections.Counter))
 
-    def add(self, other: "Figures") -> None:
+    def add(self, other: Figures) -> None:
         self.counts.update(other.counts)
         for kind, delays in other.delays_us.items():
             self.delays_us[kind].update(delays)

@@ -1,6 +1,7 @@
 """A tenant as a caller of the API and as an MQTT client."""
 
 import dataclasses
+import itertools
 import json
 import time
 import urllib.error
@@ -60,7 +61,7 @@ class Tenant:
                 return refusal.read()
             raise RefusedError(f"{method} {path[:40]}: {refusal.read().decode()}") from refusal
 
-    def add_tenant(self, name: str) -> "Tenant":
+    def add_tenant(self, name: str) -> Tenant:
         """Only the provider may call this. The new tenant has none of the optional limits."""
         self.call("PUT", f"tenants/{name}", {"regions": [f"{name}:hel"]})
         self.call("PUT", f"users/admin@{name}", {"password": brokers.PASSWORD, "role": "admin"})
@@ -86,8 +87,7 @@ class Tenant:
     def publish(self, messages: Sequence[tuple[str, Any]], retain: bool = False) -> None:
         """Sends topics with their payloads on a new connection, and waits for all answers."""
         peer = self.connect(f"gateway-{time.monotonic_ns()}")
-        for first in range(0, len(messages), WINDOW):
-            part = messages[first:first + WINDOW]
+        for part in itertools.batched(messages, WINDOW, strict=False):
             peer.send(b"".join(mqtt.publish(topic, encode(payload), 1, number, retain)
                                for number, (topic, payload) in enumerate(part, 1)))
             for _ in part:
