@@ -8,7 +8,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
   <dependencies>
     <dependency>
@@ -23,12 +23,31 @@
     </dependency>
   </dependencies>
   <build>
+    <plugins>
+      <plugin>
+        <groupId>org.apache.maven.plugins</groupId>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <configuration>
+          <rules>
+            <requireJavaVersion>
+              <version>[25,)</version>
+              <message>The tests need Java 25 or later: install it, and put it in PATH.</message>
+            </requireJavaVersion>
+            <requireMavenVersion>
+              <version>[3.10,)</version>
+              <message>The tests need Maven 3.10 or later: install it, and put it in PATH.</message>
+            </requireMavenVersion>
+          </rules>
+        </configuration>
+      </plugin>
+    </plugins>
     <pluginManagement>
       <plugins>
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.6.1</version>
+          <version>3.11.0</version>
         </plugin>
       </plugins>
     </pluginManagement>
