@@ -17,8 +17,8 @@ WAIT = 60
 def programs(tmp_path_factory):
     """Returns the command of each example."""
     compiled = str(tmp_path_factory.mktemp("examples") / "device")
-    subprocess.run(["cc", "-Wall", "-Wextra", "-Werror", "-o", compiled, str(EXAMPLES / "device.c"),
-                    "-lmosquitto", "-lm"], check=True)
+    subprocess.run(["cc", "-std=gnu23", "-Wall", "-Wextra", "-Werror", "-o", compiled,
+                    str(EXAMPLES / "device.c"), "-lmosquitto", "-lm"], check=True)
     return {"c": [compiled], "python": [sys.executable, str(EXAMPLES / "device.py")],
             "shell": ["sh", str(EXAMPLES / "device.sh")]}
 

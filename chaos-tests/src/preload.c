@@ -54,17 +54,17 @@ static volatile uint64_t *page = nothing;
 static int ledger = -1;
 static char data[PATH_MAX], saved_links[PATH_MAX];
 static size_t data_length;
-static volatile int has_failed;
+static volatile bool has_failed;
 
 static uint64_t get(enum slot slot) { return __atomic_load_n(&page[slot], __ATOMIC_RELAXED); }
 static void count(enum slot slot) { __atomic_fetch_add(&page[slot], 1, __ATOMIC_RELAXED); }
 
-__attribute__((constructor)) static void load(void) {
+[[gnu::constructor]] static void load(void) {
     const char *folder = getenv("MERIDIAN_CHAOS_DATA"), *numbers = getenv("MERIDIAN_CHAOS_PAGE");
     const char *notes = getenv("MERIDIAN_CHAOS_LEDGER"), *removed = getenv("MERIDIAN_CHAOS_SAVED_LINKS");
     if (!folder || !numbers || !notes || !removed) return;
     int file = (int)syscall(SYS_openat, AT_FDCWD, numbers, O_RDWR | O_CLOEXEC, 0);
-    void *mapped = mmap(NULL, sizeof(uint64_t) * SLOTS, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    void *mapped = mmap(nullptr, sizeof nothing, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (mapped == MAP_FAILED) _exit(70);
     syscall(SYS_close, file);
     page = mapped;
@@ -76,13 +76,13 @@ __attribute__((constructor)) static void load(void) {
     __atomic_store_n(&page[LOADED], (uint64_t)getpid(), __ATOMIC_SEQ_CST);
 }
 
-static int is_data(const char *path) {
+static bool is_data(const char *path) {
     return data_length > 0 && path && strncmp(path, data, data_length) == 0;
 }
 
 /* Appends a line to the ledger, in one write. Ends the process if that fails, because the campaign
  * would draw wrong conclusions from an incomplete ledger. */
-__attribute__((format(printf, 1, 2))) static void note(const char *format, ...) {
+[[gnu::format(printf, 1, 2)]] static void note(const char *format, ...) {
     char line[2 * PATH_MAX + 64];
     va_list arguments;
     va_start(arguments, format);
@@ -93,24 +93,24 @@ __attribute__((format(printf, 1, 2))) static void note(const char *format, ...) 
     errno = kept;
 }
 
-/* Writes the current name of an open file to `path`. Returns 0 if the file is neither in the data
- * folder nor the folder itself. */
-static int named(int file, char *path) {
+/* Writes the current name of an open file to `path`. Returns false if the file is neither in the
+ * data folder nor the folder itself. */
+static bool named(int file, char *path) {
     char link[64];
-    if (data_length == 0) return 0;
+    if (data_length == 0) return false;
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     long length = syscall(SYS_readlinkat, AT_FDCWD, link, path, PATH_MAX - 1);
-    if (length <= 0) return 0;
+    if (length <= 0) return false;
     path[length] = 0;
     return is_data(path) || ((size_t)length == data_length - 1 && strncmp(path, data, data_length - 1) == 0);
 }
 
-static int has_extension(const char *path, const char *extension) {
+static bool has_extension(const char *path, const char *extension) {
     const char *end = strrchr(path, '.');
     return end && strcmp(end, extension) == 0;
 }
 
-static int is_target(const char *path) {
+static bool is_target(const char *path) {
     const char *name = strrchr(path, '/');
     switch (get(FAIL_IN_FILES)) {
         case 0: return has_extension(path, ".raft") || has_extension(path, ".log");
@@ -119,23 +119,23 @@ static int is_target(const char *path) {
     }
 }
 
-/* Counts down to the call that must fail. Returns 1 for that call. */
-static int is_turn(enum slot slot, const char *path) {
+/* Counts down to the call that must fail. Returns true for that call. */
+static bool is_turn(enum slot slot, const char *path) {
     uint64_t left = get(slot);
-    if (left == 0 || !is_target(path)) return 0;
+    if (left == 0 || !is_target(path)) return false;
     while (left > 0 && !__atomic_compare_exchange_n(&page[slot], &left, left - 1, 0, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST)) {}
-    if (left != 1) return 0;
+    if (left != 1) return false;
     struct timespec now;
     syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now);
     if (get(FAILED) == 0)
         __atomic_store_n(&page[FAILED_AT_NS], (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec, __ATOMIC_SEQ_CST);
-    has_failed = 1;
+    has_failed = true;
     count(FAILED);
-    return 1;
+    return true;
 }
 
 /* An exit handler that is slow after a failed call, as that of RocksDB is during a compaction. */
-__attribute__((destructor)) static void delay_exit(void) {
+[[gnu::destructor]] static void delay_exit(void) {
     if (has_failed) sleep(2);
 }
 
@@ -152,7 +152,7 @@ static int synced(long call, int file) {
     if (slow > 0) {
         count(SLOWED);
         struct timespec pause = { (time_t)(slow / 1000000), (long)(slow % 1000000) * 1000 };
-        syscall(SYS_clock_nanosleep, CLOCK_MONOTONIC, 0, &pause, NULL);
+        syscall(SYS_clock_nanosleep, CLOCK_MONOTONIC, 0, &pause, nullptr);
     }
     int result = (int)syscall(call, file);
     if (result != 0) return result;
@@ -312,9 +312,8 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
-int gettimeofday(struct timeval *restrict now, void *restrict zone) {
+int gettimeofday(struct timeval *restrict now, void *restrict) {
     struct timespec exact;
-    (void)zone;
     if (clock_gettime(CLOCK_REALTIME, &exact) != 0) return -1;
     now->tv_sec = exact.tv_sec;
     now->tv_usec = exact.tv_nsec / 1000;

@@ -84,7 +84,7 @@ impl Shim {
         let compiler = std::env::var_os("CC").unwrap_or_else(|| "cc".into());
         let compiled = Command::new(&compiler)
             .args([
-                "-std=gnu11",
+                "-std=gnu23",
                 "-O2",
                 "-Wall",
                 "-Wextra",

@@ -1,6 +1,6 @@
 /* Sends positions over MQTT 5.0. Keeps them while the broker says that no alert is possible.
  *
- *     cc -o device device.c -lmosquitto -lm
+ *     cc -std=gnu23 -o device device.c -lmosquitto -lm
  *     ./device HOST PORT REGION DEVICE [CA_FILE [USER PASSWORD]] < POSITIONS
  *
  * Standard input stands for the receiver: one position a line, in flat JSON, with `ts` in seconds
@@ -13,14 +13,13 @@
 #include <mosquitto.h>
 #include <mqtt_protocol.h>
 #include <poll.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
 
-#define HOLD_S "300"
+constexpr char HOLD_S[] = "300";
 enum { KEEP_ALIVE_S = 60, WAIT_MIN_S = 5, WAIT_MAX_S = 300, BATCH_MAX = 100, KEPT_MAX = 100000 };
 /* With another broker, a position is dropped if it is this near to the last one that was sent. */
 enum { PLAIN_M = 50, PLAIN_S = 300 };
@@ -78,7 +77,7 @@ static bool is_whole_object(const char *line)
 /* Keeps the next line of a file. Returns false at the end of the file. */
 static bool read_line(FILE *file)
 {
-    char *line = NULL;
+    char *line = nullptr;
     size_t size = 0;
     /* The power may have failed in the middle of the last stored line. */
     bool is_whole = getline(&line, &size, file) > 0 && (file == stdin || !feof(file));
@@ -131,7 +130,7 @@ static bool is_quiet(const char *position)
 {
     return sent && distance_m(sent, position) < radius_m
         && seconds(position) < seconds(sent) + time_s
-        && (is_plain || time(NULL) < seconds(sent) + time_s)
+        && (is_plain || time(nullptr) < seconds(sent) + time_s)
         && is_unchanged(position, "\"alarm\"") && is_unchanged(position, "\"ignition\"");
 }
 
@@ -144,11 +143,11 @@ static void publish(struct mosquitto *client, const char *topic, int count)
         fprintf(text, "%s%s", at ? "," : count > 1 ? "[" : "", kept[at]);
     if (!text || fputs(count > 1 ? "]" : "", text) < 0 || fclose(text))
         err(1, "cannot make a message");
-    mosquitto_property *properties = NULL;
+    mosquitto_property *properties = nullptr;
     mosquitto_property_add_string_pair(&properties, MQTT_PROP_USER_PROPERTY, "hold",
                                        is_ending ? "0" : HOLD_S);
     /* Without a PUBACK, the library sends the same bytes again over the next connection. */
-    int result = mosquitto_publish_v5(client, NULL, topic, bytes, payload, 1, false, properties);
+    int result = mosquitto_publish_v5(client, nullptr, topic, bytes, payload, 1, false, properties);
     if (result == MOSQ_ERR_INVAL || result == MOSQ_ERR_NOMEM || result == MOSQ_ERR_OVERSIZE_PACKET)
         errx(1, "cannot publish to %s: %s", topic, mosquitto_strerror(result));
     under_way = count;
@@ -167,10 +166,8 @@ static void send_if_due(struct mosquitto *client, const char *topic)
         publish(client, topic, is_plain ? 1 : kept_count < BATCH_MAX ? kept_count : BATCH_MAX);
 }
 
-static void on_publish(struct mosquitto *client, void *data, int packet_id, int reason,
-                       const mosquitto_property *next)
+static void on_publish(struct mosquitto *, void *, int, int reason, const mosquitto_property *next)
 {
-    (void)client, (void)data, (void)packet_id;
     if (reason >= MQTT_RC_UNSPECIFIED)
         errx(1, "the broker has refused the positions: %s", mosquitto_reason_string(reason));
     is_plain = true, radius_m = PLAIN_M, time_s = PLAIN_S;
@@ -190,9 +187,8 @@ static void on_publish(struct mosquitto *client, void *data, int packet_id, int 
     under_way = 0;
 }
 
-static void on_connect(struct mosquitto *client, void *data, int reason)
+static void on_connect(struct mosquitto *, void *, int reason)
 {
-    (void)client, (void)data;
     is_connected = reason == 0;
     if (is_connected)
         longest_wait_s = WAIT_MIN_S;
@@ -207,13 +203,13 @@ static void on_connect(struct mosquitto *client, void *data, int reason)
 static void serve(struct mosquitto *client)
 {
     static time_t retry_at;
-    if (time(NULL) < retry_at)
+    if (time(nullptr) < retry_at)
         return;
     int result = retry_at ? mosquitto_reconnect(client) : mosquitto_loop(client, 0, 1);
     retry_at = 0;
     if (result != MOSQ_ERR_SUCCESS) {
         is_connected = false;
-        retry_at = time(NULL) + 1 + rand() % longest_wait_s;
+        retry_at = time(nullptr) + 1 + rand() % longest_wait_s;
         longest_wait_s = longest_wait_s * 2 < WAIT_MAX_S ? longest_wait_s * 2 : WAIT_MAX_S;
     }
 }
@@ -221,7 +217,7 @@ static void serve(struct mosquitto *client)
 static void run(struct mosquitto *client, const char *topic)
 {
     /* poll would not see the lines in a buffer. */
-    setbuf(stdin, NULL);
+    setbuf(stdin, nullptr);
     while (kept_count || !is_ending) {
         struct pollfd sources[] = {
             {.fd = is_ending || kept_count == KEPT_MAX ? -1 : STDIN_FILENO, .events = POLLIN},
@@ -254,16 +250,16 @@ int main(int count, char **arguments)
         err(1, "cannot read %s", path);
     drop(0);
 
-    srand(time(NULL) ^ getpid());
+    srand(time(nullptr) ^ getpid());
     mosquitto_lib_init();
     /* A device that only sends needs no session. To receive commands, use false, and give
      * mosquitto_connect_bind_v5 a session expiry. */
     bool clean_start = true;
-    struct mosquitto *client = mosquitto_new(device, clean_start, NULL);
-    if (client == NULL)
+    struct mosquitto *client = mosquitto_new(device, clean_start, nullptr);
+    if (client == nullptr)
         err(1, "cannot make the client %s", device);
     mosquitto_int_option(client, MOSQ_OPT_PROTOCOL_VERSION, MQTT_PROTOCOL_V5);
-    if (count > 5 && mosquitto_tls_set(client, arguments[5], NULL, NULL, NULL, NULL) != 0)
+    if (count > 5 && mosquitto_tls_set(client, arguments[5], nullptr, nullptr, nullptr, nullptr))
         errx(1, "cannot use the certificates in %s", arguments[5]);
     if (count > 6)
         mosquitto_username_pw_set(client, arguments[6], arguments[7]);
