@@ -18,9 +18,21 @@ jobs:
       # packaging/test boots a system with systemd.
       options: --privileged --tmpfs /run
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      # Debian's Python is too old, and that of actions/setup-python needs a newer glibc.
+      - uses: mamba-org/setup-micromamba@v3
+        id: python
+        with:
+          environment-name: python
+          create-args: python=3.15 pip
+          init-shell: none
+      # Only Python, so that the environment's xz and openssl do not hide those of Debian.
+      - name: Make that Python the default
+        env:
+          PYTHON_PREFIX: ${{ steps.python.outputs.environment-path }}
+        run: ln -s "$PYTHON_PREFIX/bin/python3" /usr/local/bin/python3
       - name: Compare the tag with the version
         run: |
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || {
@@ -33,7 +45,7 @@ jobs:
           make package
       - name: Install, upgrade and remove
         run: packaging/test
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: target/package
@@ -50,8 +62,8 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v5
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: target/package
