@@ -36,9 +36,9 @@ jest.setTimeout(3 * PATIENCE_MS);
 configure({ asyncUtilTimeout: PATIENCE_MS });
 
 /** Starts the app as `index.ts` does. */
-function start(): void {
+async function start(): Promise<void> {
   restore();
-  render(<App />);
+  await render(<App />);
 }
 
 const press = async (name: string | RegExp) =>
@@ -62,18 +62,18 @@ async function signIn(user = 'dispatcher', password = PASSWORD): Promise<void> {
 // Their timers would keep Jest running.
 queries.setMutationDefaults([], { gcTime: Infinity });
 
-beforeEach(() => {
+beforeEach(async () => {
   // The answers of a real node come at any time, and not within `act`.
   Object.assign(globalThis, { fetch: fetchOfPhone, IS_REACT_ACT_ENVIRONMENT: false });
   phone.keychain.clear();
   phone.languages = ['en-IE'];
   unreachable.clear();
-  start();
+  await start();
 });
 
-function restart(): void {
-  screen.unmount();
-  start();
+async function restart(): Promise<void> {
+  await screen.unmount();
+  await start();
 }
 
 it('a wrong address and a wrong password are explained', async () => {
@@ -93,7 +93,7 @@ it('the map has streets, fences and vehicles, and a vehicle has its days', async
   await see('Depot on the map');
   await see(/^© OpenStreetMap/);
   await waitFor(() => expect(phone.files.has('file:///cache/places.geojson')).toBe(true));
-  fireEvent.press(await see('Truck 7 on the map'));
+  await fireEvent.press(await see('Truck 7 on the map'));
   await see('No trip on that day.');
   await press('One day earlier');
   await see('Depot to Harbour');
@@ -155,7 +155,7 @@ it('a command is refused, answered, or withdrawn', async () => {
       device.publish('gps/hel/truck-7/answer/lock', `${payload} is locked`, { qos: 1 }),
     );
     await signIn();
-    fireEvent.press(await see('Truck 7 on the map'));
+    await fireEvent.press(await see('Truck 7 on the map'));
     await press('Commands');
     await send('a/#');
     await see(/^The node has not confirmed the command/);
@@ -190,7 +190,7 @@ it('the session outlasts a restart and the loss of an address, and ends at sign-
   await see('Truck 7 on the map');
   const headers = { Authorization: `Bearer ${account.get()!.token}` };
   unreachable.add(node.http);
-  restart();
+  await restart();
   await see('Truck 7 on the map');
   await press('Settings');
   await see(node.alias);
@@ -214,7 +214,7 @@ it('a server that is gone can be left', async () => {
 it('the app speaks the language of the phone, and knows the server of release 0.3', async () => {
   phone.languages = ['fi-FI', 'es-MX'];
   phone.keychain.set('meridian.account', JSON.stringify({ server: node.http }));
-  restart();
+  await restart();
   await press('Continuar');
   await see('Contraseña');
 });

@@ -38,7 +38,7 @@ async function cached(name: string, read: () => Promise<FeatureCollection>): Pro
     if (!data.features.length) throw new Error(`the node has sent no ${name}`);
     // The system may end the app in the middle of the file.
     const partial = new File(Paths.cache, `${name}.partial`);
-    partial.write(JSON.stringify(data));
+    await partial.write(JSON.stringify(data));
     partial.rename(file.name);
   }
   return file.uri;

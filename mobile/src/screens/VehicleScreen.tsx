@@ -94,7 +94,7 @@ function Day({ vehicle }: { vehicle: Vehicle }) {
         data={alerts}
         keyExtractor={({ event_id }) => event_id}
         renderItem={({ item }) => <DayAlert alert={item} />}
-        ListFooterComponent={last && <Facts facts={factsOf(vehicle, t, format)} />}
+        ListFooterComponent={last ? <Facts facts={factsOf(vehicle, t, format)} /> : undefined}
         ListFooterComponentStyle={styles.padded}
       />
     </>

@@ -30,8 +30,17 @@ class File {
     return phone.files.has(this.uri);
   }
 
-  rename = (name: string) => new File(this.folder, name).write(phone.files.get(this.uri)!);
-  write = (text: string) => phone.files.set(this.uri, text);
+  rename(name: string): void {
+    const text = phone.files.get(this.uri);
+    if (text === undefined) throw new Error(`${this.uri} does not exist`);
+    phone.files.set(new File(this.folder, name).uri, text);
+  }
+
+  /** As on a phone, the file is not there yet when the call returns. */
+  async write(text: string): Promise<void> {
+    await Promise.resolve();
+    phone.files.set(this.uri, text);
+  }
 }
 
 export const fileSystem = { File, Paths: { cache: 'cache' } };
