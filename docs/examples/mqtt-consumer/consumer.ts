@@ -1,6 +1,6 @@
 // Prints each position, also those that were reported while this program was stopped.
 //
-// Usage: tsx consumer.ts HOST PORT CLIENT_ID [SINCE]
+// Usage: node consumer.ts HOST PORT CLIENT_ID [SINCE]
 
 import { connect, type ClientSubscribeCallback } from 'mqtt';
 
