@@ -23,7 +23,7 @@ use meridian_simulation::sim::{CLIENTS, Clock, EPOCH_MS, MS, Nanos, SECOND, Sim,
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::support::failovers::call;
+use crate::support::failovers::{call, leader};
 use crate::support::{environment, environment_with};
 
 /// The observations of all trackers, and their present order.
@@ -53,7 +53,7 @@ struct Fleet {
 impl Fleet {
     /// Connects `count` trackers to `nodes`, and lets each send its first positions.
     fn start(sim: &Arc<Sim>, count: u64, nodes: &[u64], interval: Nanos) -> Self {
-        let fleet = Fleet::connect(environment(sim), count, nodes, interval);
+        let fleet = Fleet::connect(led_by_first(environment(sim)), count, nodes, interval);
         fleet.run(interval + SECOND);
         fleet
     }
@@ -155,6 +155,21 @@ impl Fleet {
         assert_eq!(seen.acknowledged.len(), seen.sent);
         self.environment.cluster.end();
     }
+}
+
+/// Gives all shards to the first node, so that a test knows which nodes forward their fixes.
+fn led_by_first(environment: Environment) -> Environment {
+    let cluster = &environment.cluster;
+    let first = cluster.node(THREE_NODES[0]).expect("it serves");
+    for shard in first.shards.iter() {
+        let (node, name, to) = (leader(cluster, &shard.name), shard.name.clone(), first.id);
+        call(&cluster.sim, node.id.0, async move {
+            let group = &node.shards.named(&name).expect("each node has it").group;
+            group.transfer_leader(to).await.unwrap();
+        });
+    }
+    cluster.sim.run_until(cluster.sim.now() + SECOND, || false);
+    environment
 }
 
 /// Sends a position of the device `van`, so many steps from its first one, and awaits the PUBACK.

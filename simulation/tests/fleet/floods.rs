@@ -4,7 +4,6 @@ use meridian_node::node::Node;
 use meridian_shard::log;
 
 use super::*;
-use crate::support::failovers::leader;
 
 const FLUSH: Nanos = 200 * MS;
 

@@ -4,7 +4,6 @@ use meridian_core::router::RoutedMessage;
 use meridian_shard::log;
 
 use super::*;
-use crate::support::failovers::leader;
 
 const VANS: u64 = 100;
 /// The entries of one log in a second, if each batch tick has one.

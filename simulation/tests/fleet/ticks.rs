@@ -17,7 +17,7 @@ fn set_clocks(sim: &Sim, wall_offsets_ms: [i64; 3]) {
 /// Starts 300 trackers on three nodes. Their region is one shard, so at an `interval` of 250 ms the
 /// batches are regular.
 pub(super) fn fleet_in_one_shard(sim: &Arc<Sim>, interval: Nanos) -> Fleet {
-    let environment = environment_with(sim, Layout::with_region("eu"));
+    let environment = led_by_first(environment_with(sim, Layout::with_region("eu")));
     let fleet = Fleet::connect(environment, 300, THREE_NODES, interval);
     fleet.run(2 * SECOND);
     fleet
@@ -25,8 +25,12 @@ pub(super) fn fleet_in_one_shard(sim: &Arc<Sim>, interval: Nanos) -> Fleet {
 
 /// Returns the entries of one log in the next second, and the longest delay of a PUBACK.
 fn last_second(fleet: Fleet) -> (u64, Nanos) {
+    last_seconds(fleet, 1)
+}
+
+fn last_seconds(fleet: Fleet, seconds: u64) -> (u64, Nanos) {
     let (before, _) = fleet.entries_and_terms();
-    let delays = fleet.run(SECOND);
+    let delays = fleet.run(seconds * SECOND);
     let (after, _) = fleet.entries_and_terms();
     fleet.end(SECOND);
     (after - before, delays.into_iter().max().expect("a PUBACK"))
@@ -82,7 +86,7 @@ fn a_few_devices_wait_for_no_tick() {
 }
 
 /// Lets each tracker send at this `interval`, while most batches are late for their tick.
-fn entries_and_delay_of_late_batches(interval: Nanos) -> (u64, Nanos) {
+fn entries_and_delay_of_late_batches(interval: Nanos, seconds: u64) -> (u64, Nanos) {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);
     let fleet = fleet_in_one_shard(&sim, interval);
@@ -93,21 +97,23 @@ fn entries_and_delay_of_late_batches(interval: Nanos) -> (u64, Nanos) {
         (cluster.network).slow(*sender, leader.expect("a leader").0, 10 * MS);
     }
     fleet.run(SECOND / 2);
-    last_second(fleet)
+    last_seconds(fleet, seconds)
 }
 
 #[test]
 fn batches_that_come_late_get_no_entries_of_their_own() {
-    let (entries, delay) = entries_and_delay_of_late_batches(250 * MS);
+    let (entries, delay) = entries_and_delay_of_late_batches(250 * MS, 1);
     assert!(entries <= 40, "{entries} entries");
     assert!(delay <= 50 * MS, "{delay} ns");
 }
 
 #[test]
 fn a_leader_does_not_wait_for_nodes_with_few_positions() {
-    let (entries, _) = entries_and_delay_of_late_batches(500 * MS);
-    // A second has 37 ticks, and at least three of four get a second entry.
-    assert!(entries > 64, "{entries} entries");
+    // A batch has 4.8 positions, well below those of a regular one.
+    let (entries, _) = entries_and_delay_of_late_batches(560 * MS, 10);
+    // A second has 37 ticks, and at least three of four get a second entry. A single second
+    // varies too much to show that.
+    assert!(entries > 640, "{entries} entries");
 }
 
 #[test]
