@@ -2,7 +2,9 @@
 
 import contextlib
 import json
+import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import time
@@ -11,15 +13,18 @@ import pytest
 from paho.mqtt import publish
 
 EXAMPLES = pathlib.Path(__file__).parent.parent / "docs/examples/mqtt-consumer"
-PROGRAMS = {"python": [sys.executable, EXAMPLES / "consumer.py"],
-            "typescript": ["node", "--require", "tsx/cjs", EXAMPLES / "consumer.ts"]}
 WAIT = 60
 BEGIN_MS = 1000 * (int(time.time()) - 7200)
 
 
-@pytest.fixture(params=PROGRAMS)
-def command(request, own_broker):
-    return [*PROGRAMS[request.param], "127.0.0.1", str(own_broker.tcp)]
+@pytest.fixture(params=["python", "typescript"])
+def command(request, own_broker, tmp_path):
+    program = [sys.executable, EXAMPLES / "consumer.py"]
+    if request.param == "typescript":
+        # `import` does not search NODE_PATH, so a copy runs beside the packages.
+        (tmp_path / "node_modules").symlink_to(os.environ["NODE_PATH"])
+        program = ["node", shutil.copy(EXAMPLES / "consumer.ts", tmp_path / "consumer.mts")]
+    return [*program, "127.0.0.1", str(own_broker.tcp)]
 
 
 def drive(broker, steps, devices=1):
