@@ -53,7 +53,7 @@ check: ## format, linters, and the unit tests of the crates that were edited: af
 	@scripts/test check
 
 test: ## installs what is missing, runs every check and every test
-	@command -v python3 >/dev/null || scripts/setup
+	@scripts/require-python
 	@scripts/test
 
 # If the tools for packages cannot be installed, only `make package` fails.

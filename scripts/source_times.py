@@ -28,7 +28,7 @@ def hashes(root: Path) -> dict[str, str]:
 
 def newest_result(target: Path) -> int:
     """Returns the time at which one of the project's crates was last compiled in `target`."""
-    results = (target / "debug/.fingerprint").glob("meridian*/*")
+    results = (target / "debug/build").glob("meridian*/*/fingerprint/*")
     return max((result.stat().st_mtime_ns for result in results), default=0)
 
 

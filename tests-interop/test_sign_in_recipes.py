@@ -130,7 +130,8 @@ def test_directory_servers_that_are_silent_or_refuse_are_passed(tmp_path, direct
 
 class TestOneNode:
     @pytest.fixture(scope="class")
-    def api(self, tmp_path_factory, provider, directory):
+    @classmethod
+    def api(cls, tmp_path_factory, provider, directory):
         spelled = rf"'CN=S\C3\BCd\, night, OU=groups, {BASE}' = 'operator',"
         ldap = directory.configuration(directory.url, 'timeout = "30s"')
         ldap = ldap.replace("roles = {", "roles = {" + spelled)

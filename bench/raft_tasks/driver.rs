@@ -42,6 +42,9 @@ impl<C: RaftTypeConfig, S: Store<C> + RaftStateMachine<C>> Driver<C, S> {
     /// Founds the group from the `state` of an empty store, and wins its election.
     pub fn found(id: C::NodeId, config: &Config, state: RaftState<C>, store: S) -> Self
     where
+        C: RaftTypeConfig<
+            Membership = Membership<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node>,
+        >,
         C::Node: Default,
     {
         let members = Membership::new_with_defaults(vec![BTreeSet::from([id.clone()])], []);
@@ -64,7 +67,7 @@ impl<C: RaftTypeConfig, S: Store<C> + RaftStateMachine<C>> Driver<C, S> {
         let mut leader = self.engine.try_leader_handler().expect("the voter leads");
         assert!(leader.is_lease_valid(), "the only voter lost its lease");
         let ids = leader.leader_append_entries([C::Payload::normal(data)]);
-        let index = ids.expect("the entry has an id").last_log_id().index();
+        let index = ids.expect("the entry has an id").last_ref().index();
         let (proposer, answer) = C::oneshot();
         self.proposers.push_back((index, proposer));
         answer

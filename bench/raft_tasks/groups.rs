@@ -10,7 +10,7 @@ use openraft::driver::Driver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{
     BasicNode, Config, Raft, RaftNetworkFactory, RaftNetworkV2, SnapshotPolicy, StorageHelper,
@@ -105,7 +105,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         _: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         match *self {}
     }
 

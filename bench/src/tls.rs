@@ -48,7 +48,7 @@ impl Tls {
             let certificate = certificate.map_err(|error| unusable(&error))?;
             roots.add(certificate).map_err(|error| unusable(&error))?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = provider();
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
         Ok(verifier.build().map_err(|error| unusable(&error))?)
     }
@@ -57,7 +57,7 @@ impl Tls {
         verifier: Arc<dyn ServerCertVerifier>,
         identity: Option<&Path>,
     ) -> io::Result<Self> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = provider();
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(io::Error::other)?
@@ -102,4 +102,13 @@ impl Tls {
         }
         handshake.await.map(Box::new)
     }
+}
+
+/// The same cryptography as that of the broker.
+#[expect(
+    deprecated,
+    reason = "the broker has no post-quantum algorithms either"
+)]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -32,7 +32,7 @@ pub(crate) struct KmlElement {
 impl KmlElement {
     fn open(start: &BytesStart<'_>) -> Result<Self> {
         let mut element = KmlElement {
-            tag: String::from_utf8_lossy(start.local_name().as_ref()).into_owned(),
+            tag: start.local_name().as_ref().to_owned(),
             ..KmlElement::default()
         };
         let wanted = if element.tag == "Placemark" {
@@ -42,7 +42,7 @@ impl KmlElement {
         };
         for attribute in start.attributes().with_checks(false) {
             let attribute = attribute.map_err(not_kml)?;
-            if attribute.key.as_ref() == wanted.as_bytes() {
+            if attribute.key.as_ref() == wanted {
                 let value = attribute.normalized_value(XmlVersion::Implicit1_0);
                 element.label = Some(value.map_err(not_kml)?.into_owned());
             }
@@ -102,11 +102,11 @@ impl<'a> Placemarks<'a> {
     fn find(&mut self, place: &str) -> Result<Option<KmlElement>> {
         loop {
             match self.event()? {
-                Event::Start(start) if start.local_name().as_ref() == b"Placemark" => {
+                Event::Start(start) if start.local_name().as_ref() == "Placemark" => {
                     self.lack = None;
                     return self.element(&start, place, &mut 0).map(Some);
                 }
-                Event::Start(start) if start.local_name().as_ref() == b"NetworkLink" => {
+                Event::Start(start) if start.local_name().as_ref() == "NetworkLink" => {
                     self.lack = self.lack.take().and(Some(FenceFault::OnlyLink));
                 }
                 Event::Eof => {
@@ -131,10 +131,10 @@ impl<'a> Placemarks<'a> {
                 Event::Start(child) => element.children.push(self.element(&child, place, bytes)?),
                 Event::End(_) => break,
                 _ if !element.children.is_empty() => {}
-                Event::Text(part) => element.text += &part.xml10_content().map_err(not_kml)?,
-                Event::CData(part) => element.text += &part.xml10_content().map_err(not_kml)?,
+                Event::Text(part) => element.text += &part.xml10_content(),
+                Event::CData(part) => element.text += &part.xml10_content(),
                 Event::GeneralRef(name) => {
-                    let reference = format!("&{};", String::from_utf8_lossy(&name));
+                    let reference = format!("&{};", &*name);
                     element.text += &unescape(&reference).map_err(not_kml)?;
                 }
                 _ => {}

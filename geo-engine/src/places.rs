@@ -110,7 +110,7 @@ impl Places {
         let mut found: BinaryHeap<(u64, &Arc<str>)> = BinaryHeap::new();
         let cells = self
             .cells
-            .nearest_neighbor_iter_with_distance_2(&self.cell(at));
+            .nearest_neighbor_iter_with_distance_2(self.cell(at));
         for (cell, distance_2) in cells {
             let farthest_m = match found.peek() {
                 _ if found.len() < max => radius_m,
@@ -158,7 +158,7 @@ impl Places {
     /// The devices in a box in space. Its unit is the earth radius.
     pub(crate) fn in_box(&self, sides: AABB<[f64; 3]>) -> impl Iterator<Item = &Arc<str>> {
         let cells = AABB::from_corners(self.cell_of(sides.lower()), self.cell_of(sides.upper()));
-        let cells = self.cells.locate_in_envelope_intersecting(&cells);
+        let cells = self.cells.locate_in_envelope_intersecting(cells);
         let devices = cells.flat_map(|cell| self.in_cell(*cell));
         let inside = devices.filter(move |(at, _)| sides.contains_point(&unit_vector(*at)));
         inside.map(|(_, device)| device)

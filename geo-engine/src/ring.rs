@@ -174,8 +174,7 @@ pub fn first_crossing(edges: &[Edge]) -> Result<Option<(usize, usize)>, TooEntan
     let mut pairs = 0;
     for (index, edge) in edges.iter().enumerate() {
         let mut first: Option<usize> = None;
-        for other in tree.locate_in_envelope_intersecting(&Boxed { index, edge: *edge }.envelope())
-        {
+        for other in tree.locate_in_envelope_intersecting(Boxed { index, edge: *edge }.envelope()) {
             pairs += 1;
             if pairs > EDGE_PAIRS_MAX {
                 return Err(TooEntangled);

@@ -6,5 +6,8 @@
 
 #[cfg(not(feature = "describe"))]
 pub use meridian_openapi_markers::ToSchema;
+// A feature cannot take a dependency away, and Cargo warns of an unused one.
+#[cfg(feature = "describe")]
+use meridian_openapi_markers as _;
 #[cfg(feature = "describe")]
 pub use utoipa::*;

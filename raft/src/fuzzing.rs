@@ -109,7 +109,13 @@ fn understood(mut frame: v1::Frame) -> io::Result<v1::Frame> {
 /// Converts a request as a follower reads it.
 fn asked(request: Request) -> io::Result<Request> {
     let ballot = |ballot: &v1::Ballot| {
-        let read = messages::vote_request_from_wire(ballot)?;
+        // The follower of the leader that can have handed over.
+        let own = ballot.vote.map(|vote| v1::Vote {
+            term: vote.term.saturating_sub(1),
+            ..vote
+        });
+        let read =
+            messages::vote_request_from_wire(ballot, own.as_ref().map(codec::vote_from_disk))?;
         io::Result::Ok(messages::vote_request_to_wire(&read))
     };
     Ok(match request {
@@ -137,7 +143,8 @@ fn asked(request: Request) -> io::Result<Request> {
 
 /// Converts a response as a leader or a candidate reads it.
 fn answered(response: Response) -> io::Result<Response> {
-    if let Some(appended) = messages::append_response_from_wire(&response) {
+    let previous = Some(codec::id_from_disk(&v1::LogId::default()));
+    if let Some(appended) = messages::append_response_from_wire(&response, previous, previous) {
         return Ok(messages::append_response_to_wire(&appended));
     }
     Ok(match response {

@@ -410,7 +410,12 @@ impl AnyGroup {
             GroupImplementation::Raft(slot) => {
                 let status = slot.read(|shared| {
                     let refused = shared.forks.refused_leader();
-                    GroupStatus::of(&shared.raft.metrics().borrow_watched(), refused)
+                    let is_stopping = shared.tasks.stopped.is_cancelled();
+                    GroupStatus::of(
+                        &shared.raft.metrics().borrow_watched(),
+                        refused,
+                        is_stopping,
+                    )
                 });
                 status.unwrap_or_default()
             }

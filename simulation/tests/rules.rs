@@ -112,7 +112,7 @@ async fn raise_alarms(environment: Environment, name: &str, alarms: Arc<Mutex<Al
     let sim = &environment.cluster.sim;
     let mut rng = sim.rng(name);
     let mut tracker = Tracker::connect(&environment, REGION, name).await;
-    for number in 0.. {
+    for number in 0..1_000_000 {
         while number >= alarms.lock().due {
             sim.sleep(100 * MS).await;
         }

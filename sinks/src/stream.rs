@@ -305,7 +305,7 @@ impl TlsFiles {
         if roots.is_empty() {
             return Err("no trusted certificate authority: set ca to a PEM file".into());
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = meridian_crypto::provider();
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?

@@ -399,7 +399,7 @@ async fn tls_before(to: u16, folder: &Path, authority: &Authority) -> u16 {
     roots
         .add(CertificateDer::from_pem_file(&authority.ca).unwrap())
         .unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let clients = rustls::server::WebPkiClientVerifier::builder_with_provider(
         Arc::new(roots),
         Arc::clone(&provider),

@@ -184,7 +184,7 @@ async fn a_shard_is_taken_up_while_another_one_writes_without_a_pause() {
     opened(&mut busy).await;
     write(&mut busy, 0, 1).await.unwrap();
     let writing = tokio::spawn(async move {
-        for next in 1.. {
+        for next in 1..u64::MAX {
             write(&mut busy, next, next + 1).await.unwrap();
         }
     });

@@ -58,7 +58,7 @@ fn search(
     let goes_on_with = |level: &str| {
         let order = |filter: &TopicFilter| {
             let start = filter.as_str()[at..].bytes().take(level.len() + 1);
-            start.cmp(level.bytes().chain([b'/']))
+            start.cmp(level.bytes().chain(*b"/"))
         };
         let below = &filters[filters.partition_point(|filter| order(filter).is_lt())..];
         let below = &below[..below.partition_point(|filter| order(filter).is_eq())];

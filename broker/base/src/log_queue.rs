@@ -206,7 +206,7 @@ mod tests {
     fn lines_that_find_no_room_are_dropped_and_the_others_keep_their_order() {
         let (queue, open, lines) = gated();
         let large = QUEUE_BYTES_MAX / 2;
-        for first in [b'a', b'b', b'c'] {
+        for first in *b"abc" {
             queue.push(vec![first; large]);
         }
         assert_eq!(queue.dropped(), 1);

@@ -103,7 +103,7 @@ impl TenantMeter {
     pub fn connect(self: &Arc<Self>, limit: Option<u32>) -> Option<TenantConnection> {
         let open_max = limit.map_or(u64::MAX, u64::from);
         let one_more = |open: u64| (open < open_max).then(|| open + 1);
-        let counted = self.connections.fetch_update(Relaxed, Relaxed, one_more);
+        let counted = self.connections.try_update(Relaxed, Relaxed, one_more);
         if counted.is_err() {
             self.refused(TenantLimit::Connections);
             return None;

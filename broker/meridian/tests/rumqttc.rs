@@ -30,7 +30,7 @@ fn start() -> Places {
     roots
         .add(CertificateDer::from(made.cert.der().to_vec()))
         .unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let trust = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

@@ -56,7 +56,9 @@ fn vertices(value: &Value, offset: (i32, i32), to: &mut Vec<Coordinate>) {
 fn places(head: &[u8], text: &str) -> Vec<Coordinate> {
     let number = |bytes: &[u8]| i32::from_le_bytes(bytes.try_into().expect("four bytes"));
     let mut places: Vec<Coordinate> = head
-        .chunks_exact(8)
+        .as_chunks::<8>()
+        .0
+        .iter()
         .map(|pair| place(number(&pair[..4]), number(&pair[4..])))
         .collect();
     let offset = places

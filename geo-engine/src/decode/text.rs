@@ -24,15 +24,14 @@ pub fn from_utf16(text: &[u8]) -> Option<String> {
         [0, b'{' | b'[' | b'<', ..] => (text, true),
         _ => return None,
     };
-    let unit = |pair: &[u8]| {
-        let pair = [pair[0], pair[1]];
+    let unit = |&pair: &[u8; 2]| {
         if is_big_endian {
             u16::from_be_bytes(pair)
         } else {
             u16::from_le_bytes(pair)
         }
     };
-    let units = pairs.chunks_exact(2).map(unit);
+    let units = pairs.as_chunks().0.iter().map(unit);
     String::from_utf16(&units.collect::<Vec<u16>>()).ok()
 }
 

@@ -135,7 +135,7 @@ impl FenceTrees {
         bounds: Bounds,
     ) -> impl Iterator<Item = (u32, u32)> + use<'_> {
         self.of_region(region).flat_map(move |tree| {
-            let found = tree.boxes.locate_in_envelope_intersecting(&bounds);
+            let found = tree.boxes.locate_in_envelope_intersecting(bounds);
             found.map(|part| tree.indexes(part))
         })
     }
@@ -153,7 +153,7 @@ impl FenceTrees {
                 ControlFlow::<Infallible>::Continue(())
             };
             let ControlFlow::Continue(()) =
-                tree.boxes.locate_in_envelope_intersecting_int(&bounds, add);
+                tree.boxes.locate_in_envelope_intersecting_int(bounds, add);
         }
     }
 

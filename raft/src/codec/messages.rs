@@ -3,12 +3,15 @@
 use std::io;
 
 use meridian_proto::raft::v1;
+use openraft::alias::VoteOf;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use super::{
-    Types, entry_from_disk, entry_to_disk, id_from_disk, id_to_disk, vote_from_disk, vote_to_disk,
+    Id, Types, entry_from_disk, entry_to_disk, id_from_disk, id_to_disk, vote_from_disk,
+    vote_to_disk,
 };
 
 fn invalid(reason: &str) -> io::Error {
@@ -58,31 +61,30 @@ pub(crate) fn append_from_wire(append: v1::Append) -> io::Result<AppendEntriesRe
     })
 }
 
-pub(crate) fn append_response_to_wire(
-    response: &AppendEntriesResponse<Types>,
-) -> v1::group_response::Body {
-    match response {
-        AppendEntriesResponse::Success => v1::group_response::Body::Appended(true),
-        // openraft leaves these to the network implementation, and this one makes none.
-        AppendEntriesResponse::PartialSuccess(_) => v1::group_response::Body::Failed(
-            "only some of the log entries were appended".to_owned(),
-        ),
-        AppendEntriesResponse::Conflict => v1::group_response::Body::Conflict(true),
-        AppendEntriesResponse::HigherVote(vote) => {
+pub(crate) fn append_response_to_wire(result: &AppendResult<Types>) -> v1::group_response::Body {
+    match result {
+        Ok(_) => v1::group_response::Body::Appended(true),
+        Err(AppendError::Conflict { .. }) => v1::group_response::Body::Conflict(true),
+        Err(AppendError::HigherVote(vote)) => {
             v1::group_response::Body::HigherVote(vote_to_disk(vote))
         }
     }
 }
 
-/// Returns `None` if `body` answers another kind of request.
+/// The answer to an append that follows `previous` and ends with `last`. Returns `None` if `body`
+/// does not fit this request.
 pub(crate) fn append_response_from_wire(
     body: &v1::group_response::Body,
-) -> Option<AppendEntriesResponse<Types>> {
+    previous: Option<Id>,
+    last: Option<Id>,
+) -> Option<AppendResult<Types>> {
     match body {
-        v1::group_response::Body::Appended(_) => Some(AppendEntriesResponse::Success),
-        v1::group_response::Body::Conflict(_) => Some(AppendEntriesResponse::Conflict),
+        v1::group_response::Body::Appended(_) => Some(Ok(last)),
+        v1::group_response::Body::Conflict(_) => {
+            previous.map(|log_id| Err(AppendError::Conflict { log_id, hint: None }))
+        }
         v1::group_response::Body::HigherVote(vote) => {
-            Some(AppendEntriesResponse::HigherVote(vote_from_disk(vote)))
+            Some(Err(AppendError::HigherVote(vote_from_disk(vote))))
         }
         _ => None,
     }
@@ -92,16 +94,25 @@ pub(crate) fn vote_request_to_wire(request: &VoteRequest<Types>) -> v1::Ballot {
     v1::Ballot {
         vote: Some(vote_to_disk(&request.vote)),
         last: request.last_log_id.as_ref().map(id_to_disk),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
         history: None,
     }
 }
 
-pub(crate) fn vote_request_from_wire(ballot: &v1::Ballot) -> io::Result<VoteRequest<Types>> {
+/// `own` is the vote of this node. A ballot does not name the leader that has handed over to its
+/// candidate. That leader had the term before, so a late ballot ends no lease of a later term.
+pub(crate) fn vote_request_from_wire(
+    ballot: &v1::Ballot,
+    own: Option<VoteOf<Types>>,
+) -> io::Result<VoteRequest<Types>> {
+    let vote = ballot.vote.as_ref().ok_or_else(lacking)?;
+    let is_predecessor = |own: &VoteOf<Types>| {
+        ballot.transfer && vote.term.checked_sub(1) == Some(vote_to_disk(own).term)
+    };
     Ok(VoteRequest {
-        vote: vote_from_disk(ballot.vote.as_ref().ok_or_else(lacking)?),
+        vote: vote_from_disk(vote),
         last_log_id: ballot.last.as_ref().map(id_from_disk),
-        leadership_transfer: ballot.transfer,
+        leadership_transfer_from: own.filter(is_predecessor),
     })
 }
 
@@ -177,5 +188,30 @@ mod tests {
         assert!(!takes(append(true, None, &[5])), "behind nothing");
         assert!(!takes(append(true, Some(6), &[7, 7])));
         assert!(!takes(append(true, Some(u64::MAX), &[0])));
+    }
+
+    #[test]
+    fn only_the_successor_of_the_own_leader_may_end_its_lease() {
+        let vote = |term, committed| v1::Vote {
+            term,
+            node: 1,
+            committed,
+        };
+        let own = Some(vote_from_disk(&vote(4, true)));
+        let authority = |term, transfer| {
+            let ballot = v1::Ballot {
+                vote: Some(vote(term, false)),
+                transfer,
+                ..Default::default()
+            };
+            vote_request_from_wire(&ballot, own)
+                .unwrap()
+                .leadership_transfer_from
+        };
+        assert_eq!(authority(5, true), own);
+        assert_eq!(
+            [authority(5, false), authority(4, true), authority(0, true)],
+            [None; 3]
+        );
     }
 }

@@ -37,7 +37,7 @@ const COPIES_PER_WRITE: usize = 16;
 const PREFETCHED_ROWS: usize = 32;
 
 /// A short key lies in the table itself, which saves each fix a wait for memory.
-type DeferredKey = SmallVec<[u8; 36]>;
+type DeferredKey = SmallVec<u8, 36>;
 
 /// A key, and its value or `None` if the row is deleted.
 pub(super) type CopiedRow = (DeferredKey, Option<Vec<u8>>);
@@ -112,7 +112,7 @@ impl DeferredRows {
     fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Some(known) = self.values.get_mut(key) else {
             self.bytes += key.len() + value.map_or(0, <[u8]>::len) + ROW_OVERHEAD_BYTES;
-            let key = DeferredKey::from_slice(key);
+            let key = DeferredKey::from(key);
             if self.sorts_user_rows || !key.starts_with(&[USER]) {
                 self.sorted_keys.insert(key.clone());
             }

@@ -1,8 +1,6 @@
-//! Sends the heartbeats of a leader, and starts the election timer of a follower that misses them.
+//! Sends the heartbeats of a leader.
 //!
-//! openraft has a timer for each group, which wakes the group eleven times a second at moments of
-//! its own. That would be a third of the work of an idle node. The timer only serves elections, so
-//! it runs only while this node neither leads nor hears a leader.
+//! The timer of openraft would wake each group at moments of its own, with a write for each.
 
 use std::time::Duration;
 
@@ -13,7 +11,6 @@ use tokio::sync::watch;
 
 use crate::codec::Types;
 use crate::replica::backend::ReplicaMachine;
-use crate::replica::forks::Forks;
 use crate::runtime::{self, Instant};
 
 /// A follower campaigns after the leader's lease, which is the longest of these times, plus a
@@ -23,34 +20,26 @@ pub(super) const ELECTION_MIN_MS: u64 = 500;
 /// The upper end of the range of [`ELECTION_MIN_MS`].
 pub(super) const ELECTION_MAX_MS: u64 = 900;
 /// Heartbeat interval of a leader. All groups of this process send in the same moment, so that all
-/// messages to one node go out in one write. The groups that follow check their leaders then.
+/// messages to one node go out in one write.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
-/// A follower starts its election timer after so long without a message from its leader. It notices
-/// that up to one interval later, which is still before any election can be due.
-const SILENCE_TIMEOUT: Duration =
-    Duration::from_millis(ELECTION_MIN_MS).saturating_sub(HEARTBEAT_INTERVAL);
 
 /// Runs until the group stops. `leader` is the leader that openraft knows.
 pub(super) async fn run(
     raft: Raft<Types, ReplicaMachine>,
-    forks: Forks,
     mut leader: watch::Receiver<Option<NodeId>>,
 ) {
     let own = NodeId(*raft.node_id());
     loop {
-        let known = *leader.borrow_and_update();
-        let leads = known == Some(own);
-        let follows = known.is_some() && forks.has_followed_within(SILENCE_TIMEOUT);
-        raft.runtime_config().tick(!leads && !follows);
+        let leads = *leader.borrow_and_update() == Some(own);
         tokio::select! {
             biased;
             changed = leader.changed() => match changed {
                 Ok(()) => continue,
                 Err(_) => return,
             },
-            () = runtime::sleep_until(next_heartbeat()) => {}
+            () = runtime::sleep_until(next_heartbeat()), if leads => {}
         }
-        if leads && has_followers(&raft) && raft.trigger().heartbeat().await.is_err() {
+        if has_followers(&raft) && raft.trigger().heartbeat().await.is_err() {
             return;
         }
     }

@@ -36,7 +36,7 @@ use crate::state_machine::AnyMachine;
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
 
-/// Timeout of a heartbeat. openraft checks its clocks five times as often.
+/// Timeout of a heartbeat.
 const HEARTBEAT_MAX_MS: u64 = 450;
 
 /// Why a group could not be opened.
@@ -168,7 +168,6 @@ async fn start(
     };
     let may_campaign = checks.tombstone.is_passed_by(log.last());
     let waits = !may_campaign || !others.is_empty();
-    raft.runtime_config().elect(!waits);
     // From here on, this node answers other members.
     let handler = GroupRpcHandler::new(name, storage.clone(), raft.clone(), checks.clone());
     let registered = Arc::new(handler);
@@ -182,15 +181,11 @@ async fn start(
     if waits {
         let waiting = wait_to_elect(Arc::clone(name), raft.clone(), network(), others, checks);
         tasks.spawn(waiting);
+    } else {
+        raft.runtime_config().elect(true);
     }
     let log_copy = tasks.start_purge((&raft, &log), &space, targets, options);
-    tasks.start(
-        (&raft, &forks),
-        log,
-        &space,
-        options.flush_after_bytes,
-        leader,
-    );
+    tasks.start(&raft, log, &space, options.flush_after_bytes, leader);
     Ok(RaftGroup {
         raft,
         transport: transport.clone(),
@@ -219,9 +214,7 @@ fn raft_config(name: &str, options: &GroupOptions) -> Config {
         max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
-        // A crash can take entries from a leader that had not flushed them yet, while a majority
-        // has them under the same index and term. In a new term the leader gets them back. In the
-        // old term it would put another command at the same index.
+        // A former leader would campaign at its start, without the checks of `wait_to_elect`.
         enable_leader_restore: Some(false),
         // See `first_election`.
         enable_elect: false,
@@ -336,7 +329,7 @@ async fn wait_to_elect(
     let question = VoteRequest {
         vote: checks.log.vote().unwrap_or_else(|| Vote::new(0, 0)),
         last_log_id: checks.log.last(),
-        leadership_transfer: false,
+        leadership_transfer_from: None,
     };
     let first_election = checks.first_election;
     first_election.wait(&group, members, &question).await;

@@ -13,7 +13,6 @@ use super::{GroupOptions, heartbeats};
 use crate::codec::Types;
 use crate::database::space::SpaceLevel;
 use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaSpace};
-use crate::replica::forks::Forks;
 use crate::replica::log_copy::LogCopy;
 use crate::replica::purge::LogPurge;
 use crate::replica::snapshot::SnapshotTargets;
@@ -71,17 +70,13 @@ impl GroupTasks {
     /// change.
     pub(super) fn start(
         &self,
-        (raft, forks): (&Raft<Types, ReplicaMachine>, &Forks),
+        raft: &Raft<Types, ReplicaMachine>,
         log: ReplicaLog,
         space: &ReplicaSpace,
         flush_after_bytes: u64,
         leader: watch::Sender<Option<NodeId>>,
     ) {
-        self.spawn(heartbeats::run(
-            raft.clone(),
-            forks.clone(),
-            leader.subscribe(),
-        ));
+        self.spawn(heartbeats::run(raft.clone(), leader.subscribe()));
         self.spawn(upkeep(raft.clone(), log, space.clone(), flush_after_bytes));
         self.spawn(watch_leader(raft.clone(), leader));
         self.tracker.close();

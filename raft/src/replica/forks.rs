@@ -129,13 +129,8 @@ impl Forks {
 
     /// Whether a leader has just continued the log of this node, or sent it a heartbeat.
     pub(crate) fn has_followed_lately(&self) -> bool {
-        self.has_followed_within(LEADER_TIMEOUT)
-    }
-
-    /// The same for the last `time`.
-    pub(crate) fn has_followed_within(&self, time: Duration) -> bool {
         let followed_at = self.known.lock().followed_at;
-        followed_at.is_some_and(|at| at.elapsed() <= time)
+        followed_at.is_some_and(|at| at.elapsed() <= LEADER_TIMEOUT)
     }
 
     /// The leader that this node refuses, if it follows no other one.

@@ -317,20 +317,17 @@ async fn propose_change(
 
 /// Time within which a successor must be elected.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which the successor is asked once more.
-const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(1500);
 
 /// Transfers the leadership. `transfer_term` is the last term in which this node has asked a
 /// successor to take over. It never leads alone in that term again, also if the call fails: the
-/// successor may be elected at any moment, and openraft accepts no entries before the next
-/// election.
+/// successor may be elected at any moment. If the successor does not campaign within an election
+/// timeout, this node does, and may lead again.
 pub(crate) async fn transfer_leader(
     raft: &Raft<Types, ReplicaMachine>,
     successor: u64,
     transfer_term: &AtomicU64,
 ) -> Result<(), ProposeError> {
     let own = *raft.node_id();
-    let until = Instant::now() + TRANSFER_TIMEOUT;
     if successor == own {
         return if raft.is_leader() {
             Ok(())
@@ -340,42 +337,31 @@ pub(crate) async fn transfer_leader(
             })
         };
     }
-    let mut asked = false;
-    loop {
-        let (votes, term) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            if !metrics.state.is_leader() && asked {
-                return Ok(());
-            }
-            if !metrics.state.is_leader() {
-                return Err(ProposeError::NotLeader {
-                    leader: metrics
-                        .current_leader
-                        .filter(|leader| *leader != own)
-                        .map(NodeId),
-                });
-            }
-            let mut voters = metrics.membership_config.membership().voter_ids();
-            (voters.any(|id| id == successor), metrics.current_term)
-        };
-        if !votes || Instant::now() >= until {
+    let term = {
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if !metrics.state.is_leader() {
+            let leader = metrics.current_leader.filter(|leader| *leader != own);
+            let leader = leader.map(NodeId);
+            return Err(ProposeError::NotLeader { leader });
+        }
+        let mut voters = metrics.membership_config.membership().voter_ids();
+        if !voters.any(|id| id == successor) {
             return Err(ProposeError::Unknown);
         }
-        transfer_term.store(term, Ordering::Release);
-        raft.trigger()
-            .transfer_leader(successor)
-            .await
-            .map_err(|_| ProposeError::Stopped)?;
-        asked = true;
-        let wait = raft.wait(Some(TRANSFER_RETRY_DELAY));
-        let led = wait.metrics(
-            |now| now.current_leader.is_some_and(|leader| leader != own),
-            "until another node leads",
-        );
-        if led.await.is_ok() {
-            return Ok(());
-        }
+        metrics.current_term
+    };
+    transfer_term.store(term, Ordering::Release);
+    let asked = raft.trigger().transfer_leader(successor).await;
+    asked.map_err(|_| ProposeError::Stopped)?;
+    let wait = raft.wait(Some(TRANSFER_TIMEOUT));
+    let elected = wait.metrics(
+        |now| now.current_term > term && now.current_leader.is_some(),
+        "until the next leader is elected",
+    );
+    match elected.await {
+        Ok(now) if now.current_leader != Some(own) => Ok(()),
+        _ => Err(ProposeError::Unknown),
     }
 }
 

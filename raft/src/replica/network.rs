@@ -4,13 +4,14 @@ mod appends;
 mod confirmed;
 mod send_snapshot;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use appends::Appends;
 use confirmed::AllConfirmed;
-use futures::Stream;
+use futures::{Stream, stream};
 use meridian_proto::raft::v1;
 use openraft::OptionalSend;
 use openraft::alias::{SnapshotOf, VoteOf};
@@ -20,8 +21,8 @@ use openraft::impls::BasicNode;
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use crate::codec::{Types, messages};
@@ -39,6 +40,8 @@ pub(crate) struct Network {
     confirmed: AllConfirmed,
     forks: Forks,
     targets: SnapshotTargets,
+    /// The address with which the replication to each member has last begun.
+    addresses: BTreeMap<u64, String>,
 }
 
 impl Network {
@@ -56,17 +59,12 @@ impl Network {
             forks: forks.clone(),
             targets: targets.clone(),
             confirmed: AllConfirmed::default(),
+            addresses: BTreeMap::new(),
         }
     }
-}
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = MemberClient;
-
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> MemberClient {
+    fn client(&self, target: u64, node: &BasicNode) -> MemberClient {
         self.transport.learn_peer(target, &node.addr);
-        // A member that was removed and is added again may have an empty log.
-        self.confirmed.lock().remove(&target);
         MemberClient {
             confirmed: Arc::clone(&self.confirmed),
             forks: self.forks.clone(),
@@ -75,7 +73,36 @@ impl RaftNetworkFactory<Types> for Network {
             storage: self.storage.clone(),
             target,
             transport: self.transport.clone(),
+            sends_heartbeats: false,
         }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = MemberClient;
+
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> MemberClient {
+        let (client, before) = (
+            self.client(target, node),
+            self.addresses.insert(target, node.addr.clone()),
+        );
+        // A member that was removed and is added again may have an empty log. One that has only
+        // changed its address must still have its entries.
+        if before.is_none_or(|before| before == node.addr) || !client.is_applied_member() {
+            self.confirmed.lock().remove(&target);
+        }
+        client
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> MemberClient {
+        MemberClient {
+            sends_heartbeats: true,
+            ..self.client(target, node)
+        }
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &BasicNode) -> MemberClient {
+        self.client(target, node)
     }
 }
 
@@ -88,6 +115,7 @@ pub(crate) struct MemberClient {
     confirmed: AllConfirmed,
     forks: Forks,
     targets: SnapshotTargets,
+    sends_heartbeats: bool,
 }
 
 impl MemberClient {
@@ -194,19 +222,6 @@ impl MemberClient {
         self.answer(&mut answer, option.soft_ttl()).await
     }
 
-    async fn appended(
-        &self,
-        answer: &mut PendingAnswer,
-        within: Duration,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let body = self.answer(answer, within).await?;
-        let appended = messages::append_response_from_wire(&body);
-        if matches!(appended, Some(AppendEntriesResponse::Success)) {
-            self.forks.lead();
-        }
-        appended.ok_or_else(|| self.unreachable("unexpected answer"))
-    }
-
     async fn ballot(
         &self,
         body: v1::group_request::Body,
@@ -227,11 +242,11 @@ impl RaftNetworkV2<Types> for MemberClient {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let link = self.link(&option).await?;
-        let append = self.append_to_wire(&request);
-        let mut answer = self.request(&link, v1::group_request::Body::Append(append))?;
-        self.appended(&mut answer, option.soft_ttl()).await
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let answer = Appends::new(self, stream::iter([request]), option)
+            .next()
+            .await;
+        answer.unwrap_or_else(|| Err(self.unreachable("no answer")))
     }
 
     fn stream_append<'s, S>(
@@ -240,16 +255,14 @@ impl RaftNetworkV2<Types> for MemberClient {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+        Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft pauses after a failure only before it gives out the next append, so a stream
-            // that failed without taking one would be retried at once.
             let appends = Appends::new(self, input, option);
-            let answers = futures::stream::unfold(appends, |mut appends| async move {
+            let answers = stream::unfold(appends, |mut appends| async move {
                 appends.next().await.map(|answer| (answer, appends))
             });
             Ok(Box::pin(answers) as BoxStream<'s, _>)
@@ -322,7 +335,7 @@ impl RaftNetworkV2<Types> for MemberClient {
 
 #[cfg(test)]
 mod tests {
-    use futures::{StreamExt as _, stream};
+    use futures::StreamExt as _;
     use meridian_proto::NodeId;
     use openraft::network::RPCOption;
 
@@ -340,6 +353,7 @@ mod tests {
             transport: Transport::alone(NodeId(1)),
             confirmed: AllConfirmed::default(),
             forks: Forks::new("g".into(), Arc::default()),
+            sends_heartbeats: false,
         }
     }
 
@@ -356,7 +370,6 @@ mod tests {
         RPCOption::new(Duration::from_millis(50))
     }
 
-    /// openraft pauses after a failure only before it gives out the next append.
     #[tokio::test]
     async fn a_member_that_is_away_is_given_up_only_when_there_is_something_for_it() {
         let folder = tempfile::tempdir().expect("a folder");

@@ -8,7 +8,7 @@ use meridian_proto::raft::v1::group_request::Body as Request;
 use meridian_proto::raft::v1::group_response::Body as Response;
 use openraft::alias::VoteOf;
 use openraft::entry::RaftEntry as _;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendError, TransferLeaderRequest};
 use openraft::{Raft, Snapshot, SnapshotMeta};
 use prost::Message as _;
 use tokio::sync::Mutex;
@@ -108,7 +108,7 @@ impl RpcTarget {
                 Ok(Response::Forked(self.checks.forks.history()))
             }
             Request::Vote(ballot) => {
-                let ballot = messages::vote_request_from_wire(&ballot)?;
+                let ballot = messages::vote_request_from_wire(&ballot, self.checks.log.vote())?;
                 if !first_election.permits(ballot.last_log_id) {
                     return Err("this node waits for the voter with the newest log".into());
                 }
@@ -119,7 +119,7 @@ impl RpcTarget {
                 Ok(Response::Ballot(messages::vote_response_to_wire(&answer)))
             }
             Request::PreVote(ballot) => {
-                let ballot = messages::vote_request_from_wire(&ballot)?;
+                let ballot = messages::vote_request_from_wire(&ballot, self.checks.log.vote())?;
                 first_election.record_answer(from, ballot.last_log_id);
                 let is_permitted = first_election.permits(ballot.last_log_id)
                     && self.checks.tombstone.is_passed_by(ballot.last_log_id);
@@ -198,10 +198,10 @@ impl RpcTarget {
         }
         let continues = append.prev_log_id.is_some();
         let appended = self.raft.append_entries(append).await?;
-        if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(appended, Err(AppendError::HigherVote(_))) {
             self.checks.first_election.end();
         }
-        if continues && matches!(appended, AppendEntriesResponse::Success) {
+        if continues && appended.is_ok() {
             forks.follow();
         }
         Ok(messages::append_response_to_wire(&appended))

@@ -46,7 +46,11 @@ pub struct GroupStatus {
 }
 
 impl GroupStatus {
-    pub(crate) fn of(metrics: &RaftMetrics<Types>, refused_leader: Option<u64>) -> GroupStatus {
+    pub(crate) fn of(
+        metrics: &RaftMetrics<Types>,
+        refused_leader: Option<u64>,
+        is_stopping: bool,
+    ) -> GroupStatus {
         let membership = metrics.membership_config.membership();
         let voting: BTreeSet<u64> = membership.voter_ids().collect();
         let mut voters = BTreeMap::new();
@@ -65,7 +69,12 @@ impl GroupStatus {
                 .map(|(id, matched)| (NodeId(*id), matched.map(|matched| matched.index())))
                 .collect()
         });
-        let has_failed = !matches!(metrics.running_state, Ok(()) | Err(Fatal::Stopped));
+        let has_failed = match metrics.running_state {
+            Ok(()) => false,
+            // openraft also stops without a cause after a panic in `apply`.
+            Err(Fatal::Stopped) => !is_stopping,
+            Err(_) => true,
+        };
         GroupStatus {
             // The last metrics of a failed replica still name its leader.
             leader: metrics.current_leader.filter(|_| !has_failed).map(NodeId),

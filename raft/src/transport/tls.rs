@@ -133,7 +133,7 @@ impl NodeTls {
         let identity = |error: &dyn ToString| NodeTlsError::Identity {
             reason: error.to_string(),
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = meridian_crypto::provider();
         let only = [&rustls::version::TLS13];
         let clients =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))

@@ -22,11 +22,23 @@ pub trait Validate {
 /// Returns an error from [`Validate::validate`] unless the first value is at most the second one.
 #[macro_export]
 macro_rules! less_equal {
-    ($low:expr, $high:expr) => {
+    ($low:expr, $high:expr) => { $crate::compare!($low, <=, $high) };
+}
+
+/// Returns an error from [`Validate::validate`] unless the first value is below the second one.
+#[macro_export]
+macro_rules! less {
+    ($low:expr, $high:expr) => { $crate::compare!($low, <, $high) };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! compare {
+    ($low:expr, $operator:tt, $high:expr) => {
         match (&$low, &$high) {
-            (low, high) if low <= high => {}
+            (low, high) if low $operator high => {}
             (low, high) => {
-                let rule = concat!(stringify!($low), " <= ", stringify!($high));
+                let rule = stringify!($low $operator $high);
                 let place = concat!(file!(), ":", line!());
                 return Err(format!("{place} expects {rule}, and has {low:?} and {high:?}").into());
             }

@@ -121,7 +121,7 @@ impl HttpTarget {
         }
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .unversioned_rustls_crypto_provider(meridian_crypto::provider())
             .build();
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)

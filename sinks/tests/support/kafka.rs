@@ -93,6 +93,7 @@ impl Kafka {
                  {of_listener}.sasl.jaas.config={modules}.OAuthBearerLoginModule required;\n\
                  {of_listener}.sasl.server.callback.handler.class={modules}.OAuthBearerValidatorCallbackHandler\n\
                  {of_listener}.sasl.oauthbearer.jwks.endpoint.url={url}\n\
+                 {of_listener}.sasl.oauthbearer.expected.issuer=identity\n\
                  {of_listener}.sasl.oauthbearer.expected.audience=kafka\n\
                  {of_listener}.connections.max.reauth.ms=3600000\n\
                  authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\

@@ -144,7 +144,7 @@ impl State {
 fn tls((certificate, key): &(PathBuf, PathBuf)) -> ServerConfig {
     let chain = CertificateDer::pem_file_iter(certificate).unwrap();
     let key = PrivateKeyDer::from_pem_file(key).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let builder = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -122,7 +122,7 @@ impl ApiSessions {
                 reason = "the keys and ids of sessions are in no answer"
             )]
             let numbers = cluster.meta.lock().facts().numbers(&name);
-            let pairs = numbers.chunks_exact(2);
+            let pairs = numbers.as_chunks::<2>().0.iter();
             pairs
                 .filter(|pair| pair[1] > now_s)
                 .flatten()
@@ -221,11 +221,11 @@ impl Unverified<'_> {
         )]
         let known = meta.facts();
         let keys = known.numbers(&name);
-        let mut keys = keys.chunks_exact(KEY_NUMBERS);
+        let mut keys = keys.as_chunks::<KEY_NUMBERS>().0.iter().map(|key| &key[..]);
         let mut ended = known.below(facts::ENDED_SESSIONS).map(facts::to_numbers);
-        let is_this = |pair: &[u64]| pair[0] == self.session.id;
+        let is_this = |pair: &[u64; 2]| pair[0] == self.session.id;
         let is_valid =
-            keys.any(is_signed) && !ended.any(|pairs| pairs.chunks_exact(2).any(is_this));
+            keys.any(is_signed) && !ended.any(|pairs| pairs.as_chunks().0.iter().any(is_this));
         is_valid.then_some(self.session)
     }
 }

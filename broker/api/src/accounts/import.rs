@@ -323,7 +323,7 @@ pub(crate) async fn import(
     let checked = runtime::blocking(move || {
         let (checked, size) = (CheckedImport::read(&body, &reader), body.len());
         // A trial changes nothing, so it is planned only once.
-        let body = Some(body).filter(|_| !is_trial).unwrap_or_default();
+        let body = if is_trial { Default::default() } else { body };
         free_pages::release_after(size);
         checked.map(|checked| (Mutex::new(Some(checked)), body))
     });

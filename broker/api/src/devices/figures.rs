@@ -227,7 +227,7 @@ impl FiguresFilter {
     fn group_of(&self, ts_ms: i64) -> Option<(i64, i64)> {
         let date = Timestamp::from_millisecond(ts_ms)
             .ok()?
-            .to_zoned(self.zone.clone())
+            .to_zoned_datetime(self.zone.clone())
             .date();
         let (first, length) = match self.by {
             Grouping::Period => return None,
@@ -244,7 +244,7 @@ impl FiguresFilter {
         };
         let midnight_ms = |date: jiff::civil::Date| {
             Some(
-                date.to_zoned(self.zone.clone())
+                date.to_zoned_datetime(self.zone.clone())
                     .ok()?
                     .timestamp()
                     .as_millisecond(),

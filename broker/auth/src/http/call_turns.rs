@@ -35,7 +35,7 @@ impl CallTurns {
             // Before the look at the turns, so that no release in between is missed.
             freed.as_mut().enable();
             let one_less = |free: usize| free.checked_sub(1);
-            let taken = (self.free).fetch_update(Ordering::AcqRel, Ordering::Acquire, one_less);
+            let taken = (self.free).try_update(Ordering::AcqRel, Ordering::Acquire, one_less);
             if taken.is_ok() {
                 return CallTurn(Arc::clone(self));
             }

@@ -205,7 +205,7 @@ mod tests {
         version: &'static SupportedProtocolVersion,
         content_bytes: usize,
     ) -> Vec<usize> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = meridian_crypto::provider();
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .unwrap()

@@ -248,7 +248,7 @@ fn trust(files: &ListenerTlsFiles) -> Result<Option<Trust>, ListenerTlsError> {
     let Some(path) = &files.client_ca else {
         return Ok(None);
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let authorities = certificates(path)?;
     let mut roots = RootCertStore::empty();
     for certificate in &authorities {
@@ -274,7 +274,7 @@ fn server_config(
     chain: Vec<CertificateDer<'static>>,
     trust: Option<&Trust>,
 ) -> Result<Arc<ServerConfig>, ListenerTlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .map_err(|error| failed(&files.key, &pem_mistake(&error, "private key")))?;
     let pair = |error: rustls::Error| ListenerTlsError::Pair {

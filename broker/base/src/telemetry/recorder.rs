@@ -113,15 +113,15 @@ impl Recorder for MetricsRecorder {
     }
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(self.series(key, |all| &all.counters, |all| &mut all.counters))
+        Counter::from(self.series(key, |all| &all.counters, |all| &mut all.counters))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(self.series(key, |all| &all.gauges, |all| &mut all.gauges))
+        Gauge::from(self.series(key, |all| &all.gauges, |all| &mut all.gauges))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(self.series(key, |all| &all.histograms, |all| &mut all.histograms))
+        Histogram::from(self.series(key, |all| &all.histograms, |all| &mut all.histograms))
     }
 }
 

@@ -84,7 +84,7 @@ fn verify(cert: &Path, ca: &Path, name: &str) -> Result<(), rustls::Error> {
         roots.add(root)?;
     }
     let (roots, now) = (Arc::new(roots), UnixTime::now());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let name = ServerName::try_from(name).map_err(|error| general(&error))?;
     WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
         .build()

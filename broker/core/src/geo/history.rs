@@ -19,7 +19,7 @@ use meridian_shard::{FixResult, log};
 use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
 use serde_json::{Value, json};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use utoipa::ToSchema;
 
 /// Fixes of one device.
@@ -114,7 +114,7 @@ struct DeviceHistory {
     known: PreviousFixes,
     entries: VecDeque<HistoryEntry>,
     /// The regions of `entries` in their order, each with its number of entries.
-    regions: SmallVec<[(CompactString, usize); 1]>,
+    regions: SmallVec<(CompactString, usize), 1>,
     /// Keeps the device among many others while a job waits for it, epoch milliseconds.
     watched_until_ms: i64,
 }
@@ -217,7 +217,7 @@ impl FixHistory {
         devices.by_time.push(noted);
         let known = DeviceHistory {
             entries: VecDeque::from([entry]),
-            regions: smallvec![(region.into(), 1)],
+            regions: SmallVec::from([(region.into(), 1)]),
             ..Default::default()
         };
         devices.by_key.insert(device.into(), known);

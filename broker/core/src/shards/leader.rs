@@ -39,8 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// lengthen a log that may be truncated.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader may decide alone for this long after an answer from a majority, because no other node
-/// can become leader before, unless this one transfers its leadership. A voter that restarts within
-/// this time is not covered: openraft forgets its promise, so it may vote for another node at once.
+/// can become leader before, unless this one transfers its leadership. A voter of release 0.3
+/// forgets this promise when it restarts.
 const LEASE_LIFETIME: Duration = Duration::from_millis(700);
 
 /// Why an entry is not known to be in the log.

@@ -97,7 +97,9 @@ impl Wording {
     /// A time in the format of `strftime`.
     pub fn formatted(&self, ms: i64, format: &str) -> String {
         let at = Timestamp::from_millisecond(ms).unwrap_or_default();
-        at.to_zoned(self.zone.clone()).strftime(format).to_string()
+        at.to_zoned_datetime(self.zone.clone())
+            .strftime(format)
+            .to_string()
     }
 
     /// The two largest units, such as "2 h 10 min".

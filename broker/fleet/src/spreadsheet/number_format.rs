@@ -29,13 +29,13 @@ impl NumberFormat {
         let (mut formats, mut is_of_cells) = (Vec::new(), false);
         walk(xml, |step| {
             match step {
-                XmlStep::Open(b"numFmt", element) => {
+                XmlStep::Open("numFmt", element) => {
                     let id = attribute(element, "numFmtId")?.parse();
                     let format = Self::of_code(&attribute(element, "formatCode")?);
                     by_id.insert(id.map_err(FileFault::unreadable)?, format);
                 }
-                XmlStep::Open(b"cellXfs", _) => is_of_cells = true,
-                XmlStep::Open(b"xf", element) if is_of_cells => {
+                XmlStep::Open("cellXfs", _) => is_of_cells = true,
+                XmlStep::Open("xf", element) if is_of_cells => {
                     let id = attribute(element, "numFmtId")?.parse().unwrap_or(0);
                     formats.push(by_id.get(&id).copied().unwrap_or_default());
                 }

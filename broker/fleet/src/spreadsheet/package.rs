@@ -91,9 +91,9 @@ pub(super) fn check_length(bytes: usize) -> Result<(), FileFault> {
 
 /// A step through a part. The names of elements have no prefix.
 pub(super) enum XmlStep<'a> {
-    Open(&'a [u8], &'a BytesStart<'a>),
+    Open(&'a str, &'a BytesStart<'a>),
     /// With the text since the last element was opened.
-    Close(&'a [u8], &'a str),
+    Close(&'a str, &'a str),
 }
 
 /// Calls `visit` at the beginning and at the end of each element.
@@ -131,10 +131,10 @@ pub(super) fn walk(
                 visit(XmlStep::Close(element.local_name().as_ref(), &text))?;
                 text.clear();
             }
-            Event::Text(part) => text += &part.xml10_content().map_err(FileFault::unreadable)?,
-            Event::CData(part) => text += &part.xml10_content().map_err(FileFault::unreadable)?,
+            Event::Text(part) => text += &part.xml10_content(),
+            Event::CData(part) => text += &part.xml10_content(),
             Event::GeneralRef(name) => {
-                let reference = format!("&{};", String::from_utf8_lossy(&name));
+                let reference = format!("&{};", &*name);
                 text += &unescape(&reference).map_err(FileFault::unreadable)?;
             }
             Event::Eof if depth == 0 => return Ok(()),
@@ -148,7 +148,7 @@ pub(super) fn walk(
 pub(super) fn attribute(element: &BytesStart<'_>, name: &str) -> Result<String, FileFault> {
     for found in element.attributes().with_checks(false) {
         let found = found.map_err(FileFault::unreadable)?;
-        if found.key.local_name().as_ref() == name.as_bytes() {
+        if found.key.local_name().as_ref() == name {
             let value = found.normalized_value(XmlVersion::Implicit1_0);
             return value.map(String::from).map_err(FileFault::unreadable);
         }

@@ -50,9 +50,9 @@ struct OpenCell {
 impl OpenCell {
     fn add(&mut self, step: &XmlStep<'_>) -> Result<(), FileFault> {
         match step {
-            XmlStep::Open(b"f", _) => self.has_formula = true,
-            XmlStep::Open(b"rPh", _) => self.is_at_pronunciation = true,
-            XmlStep::Close(b"t" | b"v", text) if !self.is_at_pronunciation => {
+            XmlStep::Open("f", _) => self.has_formula = true,
+            XmlStep::Open("rPh", _) => self.is_at_pronunciation = true,
+            XmlStep::Close("t" | "v", text) if !self.is_at_pronunciation => {
                 self.text += &text.replace("_x000D_", "").replace("_x005F_", "_");
             }
             _ => {}
@@ -79,7 +79,7 @@ impl<'a> Workbook<'a> {
         book.read_sheet_names()?;
         let (mut texts, mut styles) = (None, None);
         walk(&book.package.part("_rels/workbook.xml.rels")?, |step| {
-            if let XmlStep::Open(b"Relationship", element) = step {
+            if let XmlStep::Open("Relationship", element) = step {
                 let (id, path) = (attribute(element, "Id")?, attribute(element, "Target")?);
                 let sheet = book.sheets.iter_mut().find(|sheet| sheet.id == id);
                 match (attribute(element, "Type")?.rsplit('/').next(), sheet) {
@@ -106,9 +106,9 @@ impl<'a> Workbook<'a> {
                 return Ok(());
             };
             let value = |name| attribute(element, name);
-            if name == b"workbookPr" && matches!(&*value("date1904")?, "1" | "true") {
+            if name == "workbookPr" && matches!(&*value("date1904")?, "1" | "true") {
                 self.epoch = date(1904, 1, 1);
-            } else if name == b"sheet" && matches!(&*value("state")?, "" | "visible") {
+            } else if name == "sheet" && matches!(&*value("state")?, "" | "visible") {
                 if self.sheets.len() == SHEETS_MAX {
                     let cause = format!("it has more than {SHEETS_MAX} sheets");
                     return Err(FileFault::unreadable(cause));
@@ -126,7 +126,7 @@ impl<'a> Workbook<'a> {
         let mut cell = OpenCell::default();
         walk(&self.package.part(path)?, |step| {
             cell.add(&step)?;
-            if let XmlStep::Close(b"si", _) = step {
+            if let XmlStep::Close("si", _) = step {
                 self.package.spend(CELL_BYTES + cell.text.len())?;
                 self.shared.push_field(&take(&mut cell).text);
             }
@@ -148,11 +148,11 @@ impl<'a> Workbook<'a> {
         let (mut line, mut count) = (0_usize, 0);
         walk(&self.package.part(&self.sheets[sheet].path)?, |step| {
             match step {
-                XmlStep::Open(b"row", element) => {
+                XmlStep::Open("row", element) => {
                     line = (attribute(element, "r")?.parse()).unwrap_or(line.saturating_add(1));
                     cells.clear();
                 }
-                XmlStep::Open(b"c", element) => {
+                XmlStep::Open("c", element) => {
                     cell = OpenCell {
                         place: attribute(element, "r")?,
                         kind: attribute(element, "t")?,
@@ -160,8 +160,8 @@ impl<'a> Workbook<'a> {
                         ..OpenCell::default()
                     };
                 }
-                XmlStep::Close(b"c", _) => self.append(&take(&mut cell), &mut cells)?,
-                XmlStep::Close(b"row", _) if count < rows_max => {
+                XmlStep::Close("c", _) => self.append(&take(&mut cell), &mut cells)?,
+                XmlStep::Close("row", _) if count < rows_max => {
                     if !cells.as_slice().trim().is_empty() {
                         self.package.spend(ROW_BYTES)?;
                         let cells = RowCells::of(cells.as_byte_record());

@@ -372,7 +372,7 @@ impl<S: ClientStream> Connection<S> {
             return None;
         }
         // A successor would send the messages again whose acknowledgements are held back.
-        let settlement = Some(&mut parts.queue.settlement).filter(|_| !successors.is_empty());
+        let settlement = (!successors.is_empty()).then_some(&mut parts.queue.settlement);
         let settled = settlement.and_then(|it| it.take(scope.link, || false));
         let (limits, packets) = (&mut self.limits, &mut self.packets);
         Some(Box::pin(async move {

@@ -181,7 +181,6 @@ enum ConfigCommand {
 type CommandResult = Result<(), String>;
 
 /// Runs the command that the arguments name.
-#[must_use]
 pub fn run() -> ExitCode {
     let parsed = arguments::parse::<Cli>(std::env::args_os().collect());
     let cli = parsed.unwrap_or_else(|error| error.exit());

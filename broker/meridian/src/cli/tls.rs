@@ -34,7 +34,7 @@ impl TlsArguments {
                 .add(certificate)
                 .map_err(|error| failed(&self.cafile, &error))?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = meridian_crypto::provider();
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?;
@@ -81,7 +81,7 @@ pub(super) fn api_tls(ca: Option<&Path>) -> Result<ureq::tls::TlsConfig, String>
     let trusted = trusted.map(|one| ureq::tls::Certificate::from_der(one).to_owned());
     Ok(ureq::tls::TlsConfig::builder()
         .root_certs(ureq::tls::RootCerts::from(trusted))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .unversioned_rustls_crypto_provider(meridian_crypto::provider())
         .build())
 }
 

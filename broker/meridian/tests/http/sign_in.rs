@@ -258,7 +258,7 @@ fn the_api_with_a_certificate_speaks_tls_to_the_command_line_and_over_websockets
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(pair.cert.der().clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = meridian_crypto::provider();
     let trust = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -1,7 +1,6 @@
 //! Certificates for brokers and their clients.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use rcgen::{
     CertificateParams, CertificateRevocationListParams, DnType, DnValue, IsCa, Issuer, KeyIdMethod,
@@ -72,7 +71,7 @@ impl Authority {
     /// For a server other than the broker.
     pub fn server_config(&self) -> rustls::ServerConfig {
         let pair = self.server();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = meridian_crypto::provider();
         rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -146,7 +145,7 @@ impl Authority {
     ) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = meridian_crypto::provider();
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
             .unwrap()

@@ -265,7 +265,7 @@ pub(crate) async fn page<T: Send + 'static>(
         let more = last.or(search.stopped_at).map(|last| cursor.behind(&last));
         let next = more.clone().unwrap_or_else(|| cursor.ends_text());
         let mut page = EventPage::new(found.into_iter().map(|(_, result)| result).collect(), more);
-        page.next = Some(next).filter(|_| !cursor.is_reverse);
+        page.next = (!cursor.is_reverse).then_some(next);
         page
     };
     let mut page = read(node, find).await?;

@@ -82,7 +82,8 @@ impl Database {
             in_place(&mut save_most)?;
         }
         group.waiting.lock().wholeness.writers += 1;
-        Ok(Some(WholeState(group)).filter(|_| self.save_rows(group, usize::MAX)))
+        let whole = WholeState(group);
+        Ok(self.save_rows(group, usize::MAX).then_some(whole))
     }
 
     /// The same for a caller that cannot go on without the state.

@@ -2,10 +2,6 @@
 //!
 //! An append that follows entries and has none is a *commit notice*. It gets no answer, which would
 //! only repeat that for the entries. If it is lost, the next heartbeat has the same news.
-//!
-//! openraft takes the answer for the entries as one for their notices, too, and begins the leader's
-//! lease at the last notice. An answer that was long on its way could so renew the lease of a
-//! deposed leader. A late notice therefore gets its own answer, and only that one counts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,11 +13,10 @@ use openraft::alias::VoteOf;
 use openraft::entry::RaftEntry as _;
 use openraft::error::RPCError;
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::MemberClient;
-use crate::codec::{Id, Types};
-use crate::runtime::Instant;
+use crate::codec::{Id, Types, messages};
 use crate::transport::{Link, PendingAnswer};
 
 /// Maximum of unanswered append messages to one follower of one group.
@@ -34,9 +29,6 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// An append gets a second more for so many bytes in it and before it. All groups share one queue,
 /// and an append that has timed out stays in it, so its repetition would wait even longer.
 const LINK_BYTES_PER_S_MIN: usize = 1 << 20;
-/// A commit notice is late if the append before it has been unanswered for so long. A lease can
-/// begin too late by this time, so it must be that much shorter than the promise of the followers.
-const NOTICE_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// An append without an answer so far.
 struct Inflight {
@@ -46,9 +38,6 @@ struct Inflight {
     last: Option<Id>,
     bytes: usize,
     timeout: Duration,
-    sent: Instant,
-    /// A late commit notice follows, so openraft must not learn of the success of this append.
-    is_superseded: bool,
 }
 
 impl Inflight {
@@ -56,13 +45,17 @@ impl Inflight {
     async fn answered(
         &mut self,
         member: &MemberClient,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        loop {
-            let answered = member.appended(&mut self.answer, self.timeout).await;
-            if answered.is_ok() || !self.answer.waits_for_transfer(self.timeout) {
-                return answered;
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let body = loop {
+            match member.answer(&mut self.answer, self.timeout).await {
+                Err(_)
+                    if !member.sends_heartbeats && self.answer.waits_for_transfer(self.timeout) => {
+                }
+                answered => break answered?,
             }
-        }
+        };
+        let result = messages::append_response_from_wire(&body, self.previous, self.last);
+        result.ok_or_else(|| member.unreachable("unexpected answer"))
     }
 }
 
@@ -99,9 +92,7 @@ impl<'s, S> Appends<'s, S> {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
-    pub(super) async fn next(
-        &mut self,
-    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    pub(super) async fn next(&mut self) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         loop {
             let room = self.inflight.len() < APPENDS_INFLIGHT_MAX
                 && self.bytes < APPENDS_INFLIGHT_BYTES_MAX;
@@ -111,19 +102,13 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                     let answered = first.answered(self.member);
                     tokio::select! {
                         biased;
-                        answered = answered => match self.settle(answered) {
-                            Some(result) => return Some(result),
-                            None => continue,
-                        },
+                        answered = answered => return Some(self.settle(answered)),
                         request = input.next() => request,
                     }
                 }
                 (_, Some(first)) => {
                     let answered = first.answered(self.member).await;
-                    match self.settle(answered) {
-                        Some(result) => return Some(result),
-                        None => continue,
-                    }
+                    return Some(self.settle(answered));
                 }
                 (None, None) => return self.unsent.take().map(Err),
             };
@@ -149,15 +134,15 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
         if let Some(last) = request.entries.last() {
             self.last_sent = Some(last.log_id());
         } else if self.last_sent.is_some() && self.last_sent == request.prev_log_id {
-            match self.inflight.back_mut() {
-                Some(before) if before.sent.elapsed() >= NOTICE_DELAY_MAX => {
-                    before.is_superseded = true
-                }
-                _ => return (self.member).notify(&link, v1::group_request::Body::Append(append)),
-            }
+            return (self.member).notify(&link, v1::group_request::Body::Append(append));
         }
         let bytes = prost::Message::encoded_len(&append);
         let transfer_s = (link.queued_raft_bytes() + bytes) / LINK_BYTES_PER_S_MIN;
+        // The next heartbeat waits for this one, and a follower with a slow disk must get it.
+        let timeout = match self.member.sends_heartbeats {
+            true => self.option.hard_ttl(),
+            false => APPEND_TIMEOUT + Duration::from_secs(transfer_s as u64),
+        };
         let answer = self
             .member
             .request(&link, v1::group_request::Body::Append(append))?;
@@ -172,46 +157,36 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                 .map(|entry| entry.log_id())
                 .or(request.prev_log_id),
             bytes,
-            timeout: APPEND_TIMEOUT + Duration::from_secs(transfer_s as u64),
-            sent: Instant::now(),
-            is_superseded: false,
+            timeout,
         });
         Ok(())
     }
 
-    /// Handles the answer to the first append. Returns the result for openraft, if it gets one.
+    /// Handles the answer to the first append. Returns the result for openraft.
     fn settle(
         &mut self,
-        answered: Result<AppendEntriesResponse<Types>, RPCError<Types>>,
-    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+        answered: Result<AppendResult<Types>, RPCError<Types>>,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let first = self.inflight.pop_front().expect("it was answered");
         self.bytes -= first.bytes;
         let member = self.member;
-        let result = answered.and_then(|answered| {
-            match (&answered, &first.previous, &first.last) {
-                (AppendEntriesResponse::Conflict, None, _) => {
-                    return Err(member.unreachable("the node cannot append the first entry"));
-                }
-                (AppendEntriesResponse::Conflict, Some(previous), _)
-                    if !member.may_revert_log(previous, &first.vote) =>
-                {
-                    return Err(
-                        member.unreachable("the node has lost log entries that it had confirmed")
-                    );
-                }
-                (AppendEntriesResponse::Success, _, Some(last)) => {
-                    member.record_confirmed(last, &first.vote);
-                }
-                _ => {}
+        let result = match answered {
+            Ok(Err(AppendError::Conflict { log_id, .. }))
+                if !member.may_revert_log(&log_id, &first.vote) =>
+            {
+                Err(member.unreachable("the node has lost log entries that it had confirmed"))
             }
-            Ok(answered.into_stream_result(first.previous, first.last))
-        });
-        if !matches!(result, Ok(Ok(_))) {
+            other => other,
+        };
+        if let Ok(Ok(last)) = &result {
+            member.forks.lead();
+            if let Some(last) = last {
+                member.record_confirmed(last, &first.vote);
+            }
+        } else {
             self.end();
-        } else if first.is_superseded {
-            return None;
         }
-        Some(result)
+        result
     }
 
     fn end(&mut self) {
@@ -256,7 +231,7 @@ mod tests {
         let input = futures::stream::iter([empty_append()]);
         let mut appends = Appends::new(&member, input, option());
         appends.link = Some(Link::simulated(Box::new(|_, answer| {
-            let body = Some(append_response_to_wire(&AppendEntriesResponse::Success));
+            let body = Some(append_response_to_wire(&Ok(None)));
             let success = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
             answer.send(success).is_ok()
         })));
@@ -280,7 +255,7 @@ mod tests {
             queue.is_none() && queue.replace(answer).is_none()
         })));
         assert!(appends.next().now_or_never().is_none(), "it has given up");
-        let body = Some(append_response_to_wire(&AppendEntriesResponse::Success));
+        let body = Some(append_response_to_wire(&Ok(None)));
         let answer = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
         let first = queued.lock().take().expect("one append is queued");
         first.send(answer).expect("it is awaited");
@@ -311,7 +286,7 @@ mod tests {
         let mut appends = Appends::new(&member, input, option());
         let (sent, are_awaited) = std::sync::mpsc::channel();
         appends.link = Some(Link::simulated(Box::new(move |_, answer| {
-            let body = Some(append_response_to_wire(&AppendEntriesResponse::Success));
+            let body = Some(append_response_to_wire(&Ok(None)));
             let success = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
             sent.send(answer.send(success).is_ok()).is_ok()
         })));
@@ -323,45 +298,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_old_answer_does_not_confirm_the_leader_at_the_time_of_a_later_notice() {
+    async fn an_unanswered_heartbeat_makes_way_for_the_next_one() {
         let folder = tempfile::tempdir().expect("a folder");
-        let member = absent_member(&folder);
-        let last = crate::codec::id_from_disk(&v1::LogId::default());
-        for still_follows in [false, true] {
-            let (input, requests) = futures::channel::mpsc::unbounded();
-            let mut appends = Appends::new(&member, requests, option());
-            let (sent, answers) = std::sync::mpsc::channel();
-            appends.link = Some(Link::simulated(Box::new(move |_, it| {
-                sent.send(it).is_ok()
-            })));
-            let answer = |response| {
-                let body = Some(append_response_to_wire(&response));
-                let body = v1::frame::Body::GroupResponse(v1::GroupResponse { body });
-                answers
-                    .try_recv()
-                    .unwrap()
-                    .send(body)
-                    .expect("it is awaited");
-            };
-            let (mut with_entry, mut notice) = (empty_append(), empty_append());
-            with_entry.entries = vec![crate::codec::ConsensusEntry::new_blank(last)];
-            notice.prev_log_id = Some(last);
-            input.unbounded_send(with_entry).unwrap();
-            assert!(appends.next().now_or_never().is_none());
-            tokio::time::sleep(NOTICE_DELAY_MAX).await;
-            input.unbounded_send(notice).unwrap();
-            assert!(appends.next().now_or_never().is_none());
-            answer(AppendEntriesResponse::Success);
-            assert!(
-                appends.next().now_or_never().is_none(),
-                "the lease is renewed"
-            );
-            answer(match still_follows {
-                true => AppendEntriesResponse::Success,
-                false => AppendEntriesResponse::HigherVote(empty_append().vote),
-            });
-            let result = appends.next().await.unwrap().unwrap();
-            assert_eq!(result.ok(), still_follows.then_some(Some(last)));
-        }
+        let mut member = absent_member(&folder);
+        member.sends_heartbeats = true;
+        let mut appends = Appends::new(&member, futures::stream::iter([empty_append()]), option());
+        let (sent, _unanswered) = std::sync::mpsc::channel();
+        appends.link = Some(Link::simulated(Box::new(move |_, it| {
+            sent.send(it).is_ok()
+        })));
+        let ended = tokio::time::timeout(APPEND_TIMEOUT / 2, appends.next()).await;
+        assert!(matches!(ended, Ok(Some(Err(_)))));
     }
 }

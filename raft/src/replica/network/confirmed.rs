@@ -73,6 +73,17 @@ impl MemberClient {
         }
     }
 
+    /// Whether the applied entries name the member. Blocks while rows are written.
+    pub(super) fn is_applied_member(&self) -> bool {
+        match self.storage.applied(&self.group) {
+            Ok((_, members)) => members.membership().get_node(&self.target).is_some(),
+            Err(error) => {
+                tracing::error!(group = %self.group, %error, "Could not read the members");
+                true
+            }
+        }
+    }
+
     /// Whether the member has confirmed an entry to the leader with `vote`.
     pub(super) fn has_confirmed(&self, vote: &VoteOf<Types>) -> bool {
         let all = self.confirmed.lock();
@@ -82,6 +93,10 @@ impl MemberClient {
 
     pub(super) fn record_confirmed(&self, last: &Id, vote: &VoteOf<Types>) {
         let mut all = self.confirmed.lock();
+        // The appends of a former term still get their answers.
+        if all.get(&self.target).is_some_and(|known| known.to > *vote) {
+            return;
+        }
         let before = all.get(&self.target).filter(|before| before.to == *vote);
         let confirmed = ConfirmedLogEnd {
             to: *vote,

@@ -286,7 +286,7 @@ fn without_protobuf(topic: &str) -> &str {
 pub fn fnv1a(parts: &[&str]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for part in parts {
-        for byte in part.bytes().chain([b'/']) {
+        for byte in part.bytes().chain(*b"/") {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }

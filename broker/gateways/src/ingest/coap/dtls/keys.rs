@@ -60,8 +60,8 @@ impl PreSharedKeys {
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
     let digits = digits.filter(|digits| digits.len().is_multiple_of(2))?;
-    let byte = |pair: &[u32]| u8::try_from(pair[0] * 16 + pair[1]).ok();
-    digits.chunks_exact(2).map(byte).collect()
+    let byte = |[high, low]: &[u32; 2]| u8::try_from(high * 16 + low).ok();
+    digits.as_chunks().0.iter().map(byte).collect()
 }
 
 #[cfg(test)]
