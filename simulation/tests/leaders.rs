@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use meridian_base::clock::wall_ms;
 use meridian_proto::NodeId;
-use meridian_shard::META_GROUP;
+use meridian_shard::{META_GROUP, log};
 use meridian_simulation::layout::Layout;
 use meridian_simulation::sim::{MS, SECOND, Sim, SimRuntime};
 
@@ -116,6 +116,28 @@ fn a_node_that_has_applied_an_old_entry_last_does_not_set_the_time_of_the_log_ba
             wall_ms() - next.shards.named(REGION).unwrap().leader.log_ms()
         });
         assert!(lag_ms < 100, "restarted: {is_restarted}; {lag_ms} ms");
+        cluster.end();
+    }
+}
+
+/// A leader that stops, or is unfit, would otherwise ask the same successor again and again.
+#[test]
+fn the_third_voter_takes_over_if_the_successor_cannot_flush() {
+    for seed in 1..=3 {
+        let sim = Sim::new(seed);
+        let _guard = SimRuntime::enter(&sim);
+        let cluster = environment_with(&sim, Layout::with_region(REGION)).cluster;
+        let node = leader(&cluster, REGION);
+        let others = Vec::from_iter(cluster.others(node.id.0));
+        cluster.disks.slow(others[0], 20 * SECOND);
+        let successor = NodeId(others[0]);
+        call(&sim, node.id.0, async move {
+            let shard = node.shards.named(REGION).unwrap();
+            let tick = log::command::Body::Tick(log::Tick::default());
+            shard.propose(tick).await.unwrap();
+            shard.group.transfer_leader(successor).await.unwrap();
+        });
+        assert_eq!(leader(&cluster, REGION).id.0, others[1]);
         cluster.end();
     }
 }

@@ -317,11 +317,22 @@ async fn propose_change(
 
 /// Time within which a successor must be elected.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time in which the other voters can win an election if the successor does not campaign.
+const OTHERS_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// Keeps this node from campaigning until it is dropped.
+struct Abstention<'a>(&'a Raft<Types, ReplicaMachine>);
+
+impl Drop for Abstention<'_> {
+    fn drop(&mut self) {
+        self.0.runtime_config().elect(true);
+    }
+}
 
 /// Transfers the leadership. `transfer_term` is the last term in which this node has asked a
 /// successor to take over. It never leads alone in that term again, also if the call fails: the
-/// successor may be elected at any moment. If the successor does not campaign within an election
-/// timeout, this node does, and may lead again.
+/// successor may be elected at any moment. If the successor does not campaign, the other voters
+/// do. If none of them wins, this node campaigns, and may lead again.
 pub(crate) async fn transfer_leader(
     raft: &Raft<Types, ReplicaMachine>,
     successor: u64,
@@ -352,17 +363,34 @@ pub(crate) async fn transfer_leader(
         metrics.current_term
     };
     transfer_term.store(term, Ordering::Release);
+    // This node would win at once, although it may be about to stop, or be unfit.
+    raft.runtime_config().elect(false);
+    let abstention = Abstention(raft);
     let asked = raft.trigger().transfer_leader(successor).await;
     asked.map_err(|_| ProposeError::Stopped)?;
-    let wait = raft.wait(Some(TRANSFER_TIMEOUT));
+    let mut leader = next_leader(raft, term, OTHERS_TIMEOUT).await;
+    drop(abstention);
+    if leader.is_none() {
+        leader = next_leader(raft, term, TRANSFER_TIMEOUT - OTHERS_TIMEOUT).await;
+    }
+    match leader {
+        Some(leader) if leader != own => Ok(()),
+        _ => Err(ProposeError::Unknown),
+    }
+}
+
+/// Waits for the leader of a later term than `term`.
+async fn next_leader(
+    raft: &Raft<Types, ReplicaMachine>,
+    term: u64,
+    within: Duration,
+) -> Option<u64> {
+    let wait = raft.wait(Some(within));
     let elected = wait.metrics(
         |now| now.current_term > term && now.current_leader.is_some(),
         "until the next leader is elected",
     );
-    match elected.await {
-        Ok(now) if now.current_leader != Some(own) => Ok(()),
-        _ => Err(ProposeError::Unknown),
-    }
+    elected.await.ok()?.current_leader
 }
 
 #[cfg(test)]
