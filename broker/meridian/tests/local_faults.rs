@@ -4,6 +4,7 @@
 mod connections;
 mod disks;
 mod files;
+mod hanging_disks;
 mod overload;
 
 use std::process::{Command, Output};

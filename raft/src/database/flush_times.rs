@@ -64,6 +64,11 @@ impl FlushTimes {
         histogram.record(flush.started.elapsed());
     }
 
+    /// Duration of the flush in progress so far, less a margin for a large one.
+    pub(crate) fn running(&self) -> Option<Duration> {
+        self.shared.lock().running.map(RunningFlush::counted_time)
+    }
+
     /// Median duration of recent flushes, less a margin for large ones; `None` if there were too
     /// few. A flush in progress counts as soon as it has taken longer than the median.
     #[must_use]

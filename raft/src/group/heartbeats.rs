@@ -14,7 +14,7 @@ use crate::replica::backend::ReplicaMachine;
 use crate::runtime::{self, Instant};
 
 /// A follower campaigns after the leader's lease, which is the longest of these times, plus a
-/// random time between the two: 1.4 s to 1.9 s after the last message from its leader. That is at
+/// random time between the two: 1.4 s to 1.8 s after the last message from its leader. That is at
 /// least ten times a flush on a slow disk.
 pub(super) const ELECTION_MIN_MS: u64 = 500;
 /// The upper end of the range of [`ELECTION_MIN_MS`].

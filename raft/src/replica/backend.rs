@@ -40,6 +40,14 @@ impl ReplicaStore {
         }
     }
 
+    /// Duration of the flush in progress so far. A simulation does not measure its flushes.
+    pub(crate) fn running_flush(&self) -> Option<std::time::Duration> {
+        match self {
+            ReplicaStore::Disk(storage) => storage.flush_times().running(),
+            ReplicaStore::Simulated(_) => None,
+        }
+    }
+
     /// The last applied entry of `group` and its members.
     pub(crate) fn applied(
         &self,

@@ -40,7 +40,7 @@ pub(crate) struct Network {
     confirmed: AllConfirmed,
     forks: Forks,
     targets: SnapshotTargets,
-    /// The address with which the replication to each member has last begun.
+    /// The address for which each member has last got a client.
     addresses: BTreeMap<u64, String>,
 }
 

@@ -1,6 +1,7 @@
 //! Answers the messages that a group receives from its members on other nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_proto::raft::v1;
@@ -88,6 +89,9 @@ impl RpcHandler for GroupRpcHandler {
 
 /// The answer to the leader, which then treats this follower as unreachable for a while.
 const NO_ROOM: &str = "the disk of the follower is nearly full";
+
+/// A follower whose flush takes longer no longer counts for the majority of its leader.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 type RpcFailure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -196,13 +200,19 @@ impl RpcTarget {
         if is_refused {
             return Ok(Response::Forked(forks.history()));
         }
-        let continues = append.prev_log_id.is_some();
+        let (continues, is_heartbeat) = (append.prev_log_id.is_some(), append.entries.is_empty());
         let appended = self.raft.append_entries(append).await?;
         if !matches!(appended, Err(AppendError::HigherVote(_))) {
             self.checks.first_election.end();
         }
         if continues && appended.is_ok() {
             forks.follow();
+        }
+        // openraft answers a heartbeat without a flush, so a group that commits nothing would look
+        // healthy.
+        let hangs = || self.storage.running_flush() > Some(FLUSH_TIMEOUT);
+        if is_heartbeat && appended.is_ok() && hangs() {
+            return Err("the disk of the follower does not end its flush".into());
         }
         Ok(messages::append_response_to_wire(&appended))
     }
