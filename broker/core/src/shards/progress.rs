@@ -44,8 +44,8 @@ impl Shard {
         applied.max(self.machine.applying_index())
     }
 
-    /// Catches up with a log entry, after the cheaper ways have had their time. Followers of release
-    /// 0.3 with slow disks confirm their leader too late, but they do commit an entry.
+    /// Catches up with a log entry, after the cheaper ways have had their time. Followers of
+    /// release 0.3 with slow disks confirm their leader too late, but they do commit an entry.
     #[runtime::boxed_future]
     pub(crate) async fn catch_up_by_entry(&self) -> bool {
         runtime::sleep(WITHOUT_ENTRY_TIMEOUT).await;
