@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 
 /// The algorithms of `ring`, which has no post-quantum exchange of keys.
 ///
@@ -11,5 +12,18 @@ use rustls::crypto::CryptoProvider;
 #[must_use]
 #[expect(deprecated, reason = "see above")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    // By default, a client would offer P-384 first, which makes a handshake much more costly.
+    Arc::new(CryptoProvider {
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..rustls::crypto::ring::default_provider()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_client_offers_the_cheapest_exchange_of_keys_first() {
+        let first = super::provider().kx_groups[0].name();
+        assert_eq!(first, rustls::NamedGroup::X25519);
+    }
 }
