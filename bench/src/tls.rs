@@ -11,7 +11,6 @@ use checked_once::CheckedOnce;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -107,14 +106,6 @@ impl Tls {
 }
 
 /// The same cryptography as that of the broker.
-#[expect(
-    deprecated,
-    reason = "the broker has no post-quantum algorithms either"
-)]
 fn provider() -> Arc<CryptoProvider> {
-    // By default, a client would offer P-384 first, which makes a handshake much more costly.
-    Arc::new(CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..rustls::crypto::ring::default_provider()
-    })
+    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -3,20 +3,14 @@
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 
 /// The algorithms of `ring`, which has no post-quantum exchange of keys.
 ///
-/// rustls recommends `aws-lc-rs` for that reason. It would add a large C library to each first
-/// build, beside `ring`, which the logins and the backups use.
+/// `aws-lc-rs` has one, but would add a large C library to each first build,
+/// beside `ring`, which the logins and the backups use.
 #[must_use]
-#[expect(deprecated, reason = "see above")]
 pub fn provider() -> Arc<CryptoProvider> {
-    // By default, a client would offer P-384 first, which makes a handshake much more costly.
-    Arc::new(CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..rustls::crypto::ring::default_provider()
-    })
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 #[cfg(test)]
