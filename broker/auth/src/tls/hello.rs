@@ -116,9 +116,12 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, ServerName};
-    use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion};
+    use rustls::{
+        ClientConfig, ClientConnection, NamedGroup, RootCertStore, SupportedProtocolVersion,
+    };
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
+    use tokio_rustls::TlsConnector;
 
     use super::super::{IdentityField, ListenerKind, ListenerTls, ListenerTlsFiles};
     use super::*;
@@ -263,6 +266,37 @@ mod tests {
             let largest = sizes.iter().max().copied().unwrap();
             // Not much smaller, either: a small record costs as much as a large one.
             assert!((4000..=RECORD_BYTES_MAX).contains(&largest), "{sizes:?}");
+        }
+    }
+
+    /// Any other one costs the device a round trip, and P-384 costs both sides much processor time.
+    #[tokio::test]
+    async fn the_listener_takes_the_exchange_of_keys_that_the_client_has_begun() {
+        let folder = tempfile::tempdir().unwrap();
+        let tls = large_certificate(folder.path());
+        let mut roots = RootCertStore::empty();
+        let certificate = CertificateDer::from_pem_file(tls.cert_file()).unwrap();
+        roots.add(certificate).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for first in [
+            NamedGroup::X25519,
+            NamedGroup::secp256r1,
+            NamedGroup::secp384r1,
+        ] {
+            let mut provider = Arc::unwrap_or_clone(meridian_crypto::provider());
+            (provider.kx_groups).sort_by_key(|group| group.name() != first);
+            let config = ClientConfig::builder_with_provider(Arc::new(provider))
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_root_certificates(roots.clone())
+                .with_no_client_auth();
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).await;
+            let name = ServerName::try_from("localhost").unwrap();
+            let client = TlsConnector::from(Arc::new(config)).connect(name, socket.unwrap());
+            let server = tls.accept(listener.accept().await.unwrap().0);
+            let (client, _server) = tokio::try_join!(client, server).unwrap();
+            let chosen = client.get_ref().1.negotiated_key_exchange_group();
+            assert_eq!(chosen.map(|group| group.name()), Some(first));
         }
     }
 }
