@@ -1,5 +1,7 @@
 //! Many clients of the leader's node fill the queue of a shard with ordinary messages.
 
+use std::time::Duration;
+
 use meridian_node::node::Node;
 use meridian_shard::log;
 
@@ -60,7 +62,7 @@ fn publishes_that_find_room_in_the_queue_but_not_in_an_entry_are_an_overload() {
     let sim = Sim::new(1);
     let _guard = SimRuntime::enter(&sim);
     let fleet = ticks::fleet_in_one_shard(&sim, 10 * SECOND);
-    let node = flood(&fleet, 100, 40);
+    let node = flood(&fleet, 100, 30);
     fleet.slow_disks(THREE_NODES, 900 * MS);
     fleet.run(2 * SECOND);
     assert!(node.shards.full_queue_wait().is_some());
@@ -68,4 +70,23 @@ fn publishes_that_find_room_in_the_queue_but_not_in_an_entry_are_an_overload() {
     fleet.run(3 * SECOND);
     assert_eq!(node.shards.full_queue_wait(), None);
     fleet.end(SECOND);
+}
+
+#[test]
+fn batches_of_fixes_do_not_wait_behind_thousands_of_publishers() {
+    for (flush, count) in [(500 * MS, 8), (900 * MS, 5)] {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        let fleet = ticks::fleet_in_one_shard(&sim, 2 * SECOND);
+        let node = flood(&fleet, 5000, count);
+        fleet.slow_disks(THREE_NODES, flush);
+        fleet.run(6 * SECOND);
+        let count = fleet.run(8 * SECOND).len();
+        // A leader lets the batch of another node wait for room for so long.
+        assert!(node.shards.full_queue_wait() > Some(Duration::from_secs(2)));
+        assert!(count > 900, "{count} of 1,200 positions at {flush} ns");
+        assert_eq!(fleet.seen.lock().ended_connections, 0, "at {flush} ns");
+        fleet.slow_disks(THREE_NODES, 0);
+        fleet.end(3 * SECOND);
+    }
 }

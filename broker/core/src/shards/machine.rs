@@ -19,6 +19,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use super::answers::KeptAnswers;
+use super::entry_limits::is_full_entry;
 use super::replica_use::ReplicaUse;
 use super::unapplied::Unapplied;
 use crate::accounts::CurrentAccounts;
@@ -156,6 +157,9 @@ impl StateMachine for ShardMachine {
             match decode_entry(committed) {
                 Ok(entry) => {
                     let (node, boot) = (NodeId(entry.node), entry.boot);
+                    if is_full_entry(entry.commands.len(), committed.payload.len()) {
+                        self.unapplied.note_full_entry();
+                    }
                     let applied = Self::apply_one(state, entry, &mut store, &mut effects);
                     match (NodeRun { node, boot }) {
                         run if run == self.run => own.push((committed.index, applied)),

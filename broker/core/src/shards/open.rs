@@ -21,6 +21,7 @@ use super::redirect::Redirects;
 use super::remote::Remote;
 use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
+use super::submit::PUBLISH_CREDITS;
 use super::ticks::Ticks;
 use super::unapplied::Unapplied;
 use super::{EventTail, ExcerptProgress, Exports, Proposal, RelayedFixes, Shard, TailMemory};
@@ -201,7 +202,9 @@ impl ShardContext {
 }
 
 fn proposal_queue() -> (CommandQueue<Box<Proposal>>, QueueReceiver<Box<Proposal>>) {
-    queue(QUEUE_MAX, QUEUE_BYTES_MAX, |one| one.waits_for_tick())
+    let (queue, receiver) =
+        queue::<Box<Proposal>>(QUEUE_MAX, QUEUE_BYTES_MAX, |one| one.waits_for_tick());
+    (queue.with_credits(PUBLISH_CREDITS), receiver)
 }
 
 fn fixes_queue() -> (CommandQueue<Box<FixesPublish>>, FixesQueue) {

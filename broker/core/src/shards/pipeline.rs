@@ -19,9 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub(crate) use incoming::ENTRY_FIXES_MAX;
 use incoming::IncomingCommands;
-pub(super) use incoming::{COMMANDS_MAX, QUEUE_BYTES_MAX, QUEUE_MAX};
+pub(super) use incoming::{QUEUE_BYTES_MAX, QUEUE_MAX};
 use meridian_base::runtime::{self, Timer};
 use meridian_base::telemetry;
 use meridian_raft::long_copy;

@@ -7,7 +7,8 @@
 //!
 //! A queue may also have *credits*. A sender can wait for several at once, and then add its next
 //! elements without waiting again. The first element holds all these credits, so a sender that adds
-//! no more elements blocks no other one.
+//! no more elements blocks no other one. A sender waits for its credits before it waits for room,
+//! so one that needs no credits does not wait behind those that lack them.
 //!
 //! Thousands of senders may wait. So a batch waits once for all its elements, and an element that
 //! concerns all senders may overtake them.
@@ -103,38 +104,29 @@ pub(crate) fn queue_with_credits<T>(
 ) -> (CommandQueue<T>, QueueReceiver<T>) {
     // An element may come after the one that has held its credit was taken out.
     let (queue, receiver) = queue(2 * credits, bytes_max, waits_for_tick);
-    queue.credits.add_permits(credits);
-    (queue, receiver)
+    (queue.with_credits(credits), receiver)
 }
 
 impl<T> CommandQueue<T> {
+    /// Gives the queue so many credits. An element holds its credits at most until it is dropped.
+    pub(crate) fn with_credits(self, credits: usize) -> Self {
+        self.credits.add_permits(credits);
+        self
+    }
+
     /// An element that is larger than the whole queue takes all of its room.
     fn weight(&self, bytes: usize) -> u32 {
         u32::try_from(bytes).map_or(self.bytes_max, |bytes| bytes.min(self.bytes_max))
     }
 
-    /// Adds an element of `bytes` bytes, or returns it if there is no room now.
-    pub(crate) fn try_send(&self, element: T, bytes: usize) -> Result<(), T> {
-        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes)) else {
+    /// Adds an element of `bytes` bytes without credits, or returns it if there is no room now.
+    #[cfg(test)]
+    fn try_send(&self, element: T, bytes: usize) -> Result<(), T> {
+        let Some(slot) = self.try_reserve(bytes, 0) else {
             return Err(element);
         };
-        match self.sender.try_reserve() {
-            Ok(slot) => {
-                let (queue, credits) = (self, None);
-                QueueSlot {
-                    queue,
-                    slot,
-                    room,
-                    credits,
-                }
-                .send(element);
-                Ok(())
-            }
-            Err(mpsc::error::TrySendError::Full(())) => Err(element),
-            // The receiver closes only when the node stops. The waiter's channel closes with the
-            // element.
-            Err(mpsc::error::TrySendError::Closed(())) => Ok(()),
-        }
+        slot.send(element);
+        Ok(())
     }
 
     /// Adds an element before those that the receiver has not taken yet. Returns it if its bytes
@@ -158,8 +150,8 @@ impl<T> CommandQueue<T> {
     }
 
     /// Reserves room and credits if there are enough, and no sender waits for them.
-    pub(crate) fn try_reserve(&self, bytes: usize, credits: u8) -> Option<QueueSlot<'_, T>> {
-        let take = || Arc::clone(&self.credits).try_acquire_many_owned(credits.into());
+    pub(crate) fn try_reserve(&self, bytes: usize, credits: u32) -> Option<QueueSlot<'_, T>> {
+        let take = || Arc::clone(&self.credits).try_acquire_many_owned(credits);
         let credits = (credits > 0).then(take).transpose().ok()?;
         let room = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes));
         let (room, slot) = (room.ok()?, self.sender.try_reserve().ok()?);
@@ -172,9 +164,9 @@ impl<T> CommandQueue<T> {
     }
 
     /// Waits for room and credits, in order of arrival. Returns `None` if the node stops.
-    pub(crate) async fn reserve(&self, bytes: usize, credits: u8) -> Option<QueueSlot<'_, T>> {
+    pub(crate) async fn reserve(&self, bytes: usize, credits: u32) -> Option<QueueSlot<'_, T>> {
         let wait = self.waits.begin(runtime::now());
-        let take = || Arc::clone(&self.credits).acquire_many_owned(credits.into());
+        let take = || Arc::clone(&self.credits).acquire_many_owned(credits);
         let credits = OptionFuture::from((credits > 0).then(take)).await;
         let credits = credits.transpose().ok()?;
         let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
@@ -446,10 +438,7 @@ mod tests {
             [true, true, false]
         );
         drop(receiver);
-        assert_eq!(
-            queue.try_send('c', 1),
-            Ok(()),
-            "an item without a receiver is discarded"
-        );
+        let reserved = queue.reserve(1, 0).now_or_never();
+        assert!(matches!(reserved, Some(None)), "the node stops");
     }
 }

@@ -13,8 +13,9 @@ use meridian_raft::Attachment;
 use meridian_shard::{Reply, log};
 use tokio::sync::oneshot;
 
+use super::entry_limits::{COMMANDS_MAX, ENTRY_BYTES_MAX};
 use super::fixes_queue::FixesPublish;
-use super::pipeline::{COMMANDS_MAX, QUEUE_MAX};
+use super::pipeline::QUEUE_MAX;
 use super::proposal::{CommandRefusal, Proposal, Waiter};
 use super::queue::{CommandQueue, QueueSlot};
 use super::{COMMAND_TIMEOUT, QUEUE_TIMEOUT, Shard, overload, room_waits};
@@ -23,6 +24,11 @@ use super::{COMMAND_TIMEOUT, QUEUE_TIMEOUT, Shard, overload, room_waits};
 const BACKLOG_MIN: usize = 128;
 /// Larger commands do not overtake, because they could fill each entry.
 const OVERTAKING_BYTES_MAX: usize = 256 << 10;
+/// Ordinary publishes fill at most so many entries in the queue, and the others wait for credits. A
+/// batch of fixes could not wait behind thousands of them, because its node has a time limit.
+const PUBLISH_ENTRIES_MAX: usize = 3;
+/// The credits of the queue: one for each place in these entries.
+pub(super) const PUBLISH_CREDITS: usize = PUBLISH_ENTRIES_MAX * COMMANDS_MAX;
 
 /// [`Waiter::Reply`] or [`Waiter::ReplyAtTick`].
 type ReplyWaiter = fn(oneshot::Sender<Result<Reply, CommandRefusal>>) -> Waiter;
@@ -105,32 +111,27 @@ impl Shard {
         .await;
     }
 
-    /// Submits a command if there is room for it; returns it otherwise.
-    pub fn try_submit(&self, proposal: Box<Proposal>) -> Result<(), Box<Proposal>> {
-        let bytes = proposal.command.encoded_len();
-        self.proposals.try_send(proposal, bytes)
-    }
-
     /// Submits a command. Waits while the shard's queue is full, which creates back-pressure down
     /// to the client's socket. If the log stands still for long, for example without a leader,
     /// the command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
         // Only the wait for room is boxed.
-        match self.submit_at_once(proposal) {
+        match self.try_submit(proposal) {
             Ok(()) => true,
             Err(proposal) => self.submit_when_there_is_room(proposal).await,
         }
     }
 
-    /// Returns the command if it has to wait for room.
-    pub(crate) fn submit_at_once(&self, proposal: Box<Proposal>) -> Result<(), Box<Proposal>> {
+    /// Submits a command if there is room for it; returns it otherwise.
+    pub fn try_submit(&self, proposal: Box<Proposal>) -> Result<(), Box<Proposal>> {
         let bytes = proposal.command.encoded_len();
         // Behind all publishers, a handover would take fewer messages than they add meanwhile.
         let is_handover = matches!(proposal.command, log::command::Body::Enqueue(_));
         if is_handover && bytes <= OVERTAKING_BYTES_MAX && self.proposals.len() >= COMMANDS_MAX {
             return self.proposals.try_overtake(proposal, bytes);
         }
-        let Some(slot) = self.proposals.try_reserve(bytes, 0) else {
+        let credits = credits_of(&proposal.command, bytes, self.has_slow_entries());
+        let Some(slot) = self.proposals.try_reserve(bytes, credits) else {
             return Err(proposal);
         };
         slot.send(proposal);
@@ -170,7 +171,8 @@ impl Shard {
     #[runtime::boxed_future]
     async fn submit_when_there_is_room(&self, proposal: Box<Proposal>) -> bool {
         let bytes = proposal.command.encoded_len();
-        match self.wait_for_room(&self.proposals, bytes, 0).await {
+        let credits = credits_of(&proposal.command, bytes, self.has_slow_entries());
+        match self.wait_for_room(&self.proposals, bytes, credits).await {
             Ok(Some(place)) => {
                 place.send(proposal);
                 true
@@ -189,7 +191,7 @@ impl Shard {
         &self,
         queue: &'a CommandQueue<T>,
         bytes: usize,
-        credits: u8,
+        credits: u32,
     ) -> Result<Option<QueueSlot<'a, T>>, runtime::TimedOut> {
         if let Some(slot) = queue.try_reserve(bytes, credits) {
             return Ok(Some(slot));
@@ -211,7 +213,7 @@ impl Shard {
     /// Runs `work`, which waits for this shard. A slow log only delays it.
     ///
     /// # Errors
-    /// [`runtime::TimedOut`] if the log has answered no command of this node during `timeout`.
+    /// [`runtime::TimedOut`] if [`Shard::time_without_progress`] reaches `timeout`.
     pub async fn timeout_without_progress<T>(
         &self,
         timeout: Duration,
@@ -228,7 +230,8 @@ impl Shard {
         Err(runtime::TimedOut)
     }
 
-    /// Time since this node has last learned the outcome of one of its commands or fixes.
+    /// Time since this node has last learned the outcome of one of its commands or fixes, or has
+    /// applied a full entry.
     #[must_use]
     pub fn time_without_progress(&self) -> Duration {
         self.machine.unapplied.time_without_progress()
@@ -245,6 +248,11 @@ impl Shard {
         let for_entry = (!is_stalled).then(|| self.machine.unapplied.wait_for_entry());
         let for_queue = longest(self.proposals.waits()).max(longest(self.fixes.waits()));
         for_queue.max(for_entry.unwrap_or_default())
+    }
+
+    /// Whether the publishes in the newest entry have waited as long as under overload.
+    fn has_slow_entries(&self) -> bool {
+        self.machine.unapplied.wait_for_entry() >= overload::QUEUE_LATENCY_MAX
     }
 
     /// Whether many commands wait for the log. The fixes of the leader's own clients then go in
@@ -275,7 +283,7 @@ impl Shard {
         let bytes = fixes.item.bytes();
         // A publish that is redirected comes here again, and alone.
         let credits = std::mem::replace(&mut fixes.credits, 1);
-        match self.wait_for_room(&self.fixes, bytes, credits).await {
+        match self.wait_for_room(&self.fixes, bytes, credits.into()).await {
             Ok(Some(place)) => {
                 self.fixes_under_way.lock().add(&fixes.device);
                 self.fixes_submitted.fetch_add(1, Ordering::AcqRel);
@@ -337,6 +345,35 @@ impl Shard {
     }
 }
 
+/// The part of [`PUBLISH_CREDITS`] that a command of `bytes` bytes takes. While entries are slow,
+/// the publishes of one entry take all credits.
+fn credits_of(command: &log::command::Body, bytes: usize, has_slow_entries: bool) -> u32 {
+    let log::command::Body::Publish(_) = command else {
+        return 0;
+    };
+    let places = bytes.div_ceil(ENTRY_BYTES_MAX / COMMANDS_MAX).max(1);
+    let credits = match has_slow_entries {
+        true => places * PUBLISH_ENTRIES_MAX,
+        false => places,
+    };
+    credits.min(PUBLISH_CREDITS) as u32
+}
+
 fn barrier() -> log::command::Body {
     log::command::Body::Tick(log::Tick::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_publish_takes_credits_for_its_share_of_an_entry_but_never_more_than_there_are() {
+        let publish = log::command::Body::Publish(log::Publish::default());
+        let credits =
+            [0, 4096, 4097, 256 << 10, 200 << 20].map(|bytes| credits_of(&publish, bytes, false));
+        assert_eq!(credits, [1, 1, 2, 64, 3072]);
+        assert_eq!(credits_of(&publish, 4097, true), 6);
+        assert_eq!(credits_of(&barrier(), 4096, true), 0);
+    }
 }

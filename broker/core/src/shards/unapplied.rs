@@ -33,6 +33,8 @@ pub(crate) struct Unapplied {
     acknowledged: AtomicU64,
     /// The events of all commands that a leader has answered are below this offset.
     answered_end: AtomicU64,
+    /// See [`Unapplied::note_wait_for_entry`]. Each publish reads it.
+    wait_for_entry_us: AtomicU64,
     admission: Arc<Mutex<Admission>>,
     redirects: Redirects,
     pub(super) isolation: Isolation,
@@ -43,12 +45,10 @@ struct WaitingCommands {
     first: u64,
     /// The waiters in order, each with the arrival time of its command.
     waiters: VecDeque<(Instant, Waiter)>,
-    /// When the outcome of a command, or of fixes, last became known.
+    /// When the outcome of a command or of fixes last became known, or a full entry was applied.
     answered: Instant,
     /// The end of the last [`OVERLOAD_WINDOW`].
     overloaded_until: Option<Instant>,
-    /// See [`Unapplied::note_wait_for_entry`].
-    wait_for_entry: Duration,
 }
 
 impl Unapplied {
@@ -59,12 +59,12 @@ impl Unapplied {
                 waiters: VecDeque::new(),
                 answered: runtime::now(),
                 overloaded_until: None,
-                wait_for_entry: Duration::ZERO,
             }),
             next: watch::channel(1).0,
             answering: Mutex::new(()),
             acknowledged: AtomicU64::new(0),
             answered_end: AtomicU64::new(0),
+            wait_for_entry_us: AtomicU64::new(0),
             admission,
             redirects,
             isolation: Isolation::default(),
@@ -131,8 +131,14 @@ impl Unapplied {
         }
     }
 
-    /// Time since this node has last learned the outcome of a command, or of fixes. An
-    /// [`OVERLOAD_WINDOW`] does not count.
+    /// Records that this node has applied a full entry. The log then makes progress, even if the
+    /// fixes of this node still wait behind the commands of the leader's own clients.
+    pub(super) fn note_full_entry(&self) {
+        self.waiting.lock().answered = runtime::now();
+    }
+
+    /// Time since this node has last learned the outcome of a command or of fixes, or has applied a
+    /// full entry. An [`OVERLOAD_WINDOW`] does not count.
     pub(super) fn time_without_progress(&self) -> Duration {
         let waiting = self.waiting.lock();
         let since = waiting.overloaded_until.unwrap_or(waiting.answered);
@@ -149,14 +155,15 @@ impl Unapplied {
 
     /// Records how long the last publish in the newest entry has waited; zero unless it is full.
     pub(super) fn note_wait_for_entry(&self, wait: Duration) {
-        self.waiting.lock().wait_for_entry = wait;
+        let wait_us = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX);
+        self.wait_for_entry_us.store(wait_us, Ordering::Relaxed);
         if wait >= super::overload::QUEUE_LATENCY_MAX {
             self.note_long_wait();
         }
     }
 
     pub(super) fn wait_for_entry(&self) -> Duration {
-        self.waiting.lock().wait_for_entry
+        Duration::from_micros(self.wait_for_entry_us.load(Ordering::Relaxed))
     }
 
     /// Whether the log stands still. One that is slow but makes progress does not.

@@ -420,7 +420,7 @@ impl Tracking {
                 waiter: waiter(device, publisher, wait, done),
             });
             without_room.extend(match without_room.is_empty() {
-                true => shard.submit_at_once(proposal).err(),
+                true => shard.try_submit(proposal).err(),
                 false => Some(proposal),
             });
             waiting.push(Ok(Some(answer)));

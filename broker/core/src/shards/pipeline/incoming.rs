@@ -10,6 +10,7 @@ use meridian_shard::{Admission, log};
 use parking_lot::Mutex;
 
 use super::POLL_INTERVAL;
+use crate::shards::entry_limits::{COMMANDS_MAX, ENTRY_BYTES_MAX, ENTRY_FIXES_MAX};
 use crate::shards::leader::Leader;
 use crate::shards::peer_batches::LATE_BATCH_TIMEOUT;
 use crate::shards::proposal::{CommandRefusal, FixesWait, PUBLISH_TIMEOUT, Proposal, Waiter};
@@ -18,14 +19,6 @@ use crate::shards::rounds::{ROUND_DELAY, Rounds};
 use crate::shards::ticks::{TickPhase, Ticks};
 use crate::shards::unapplied::Unapplied;
 
-/// Maximum number of commands in one entry.
-pub(crate) const COMMANDS_MAX: usize = 1024;
-/// Maximum size of one entry, unless its first command alone is larger.
-const ENTRY_BYTES_MAX: usize = 4 << 20;
-/// Maximum number of fixes in one entry, unless its first command alone has more. The shard's other
-/// clients wait while an entry is applied. From its packet to its subscribers, a fix takes about
-/// 30 µs.
-pub(crate) const ENTRY_FIXES_MAX: usize = 1000;
 /// Commands of this size do not wait for a tick: they fill an entry well enough.
 const TICK_BYTES_MAX: usize = 256 << 10;
 /// So many commands wait for no late batch: a further entry costs little beside them.
