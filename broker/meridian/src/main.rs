@@ -10,7 +10,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// the same arena allocates, so a node that has become quiet would keep its peak. Buffers from
 /// 1 MiB on go back at once: a large change is copied on several threads, which do not get the free
 /// pages of each other. The cache of a thread keeps the small values of a whole log entry, which
-/// it would otherwise return to the arena and fetch again at each batch tick.
+/// it would otherwise return to the arena and fetch again at each batch tick. jemalloc 5.4
+/// needs another option for that, which `scripts/cargo-release` sets.
 // SAFETY: jemalloc reads this symbol as a pointer to a C string, and defines it only weakly.
 #[allow(unsafe_code, reason = "jemalloc finds its options by this name")]
 #[unsafe(export_name = "malloc_conf")]

@@ -9,7 +9,8 @@ pub(crate) const ENTRY_BYTES_MAX: usize = 4 << 20;
 /// 30 µs.
 pub(crate) const ENTRY_FIXES_MAX: usize = 1000;
 
-/// Whether an entry of so many commands and bytes is about as large as an entry can be.
+/// Whether an entry of so many commands and bytes is about as large as an entry can be. An
+/// entry of positions ends at the limit of fixes, and one of large commands well below its bytes.
 pub(crate) fn is_full_entry(commands: usize, bytes: usize) -> bool {
     commands >= ENTRY_FIXES_MAX || bytes > ENTRY_BYTES_MAX / 2
 }
