@@ -2,5 +2,7 @@
 //!
 //! The crates in the folders beside this one do the work: `docs/internals/architecture.md`.
 
+#[cfg(target_os = "linux")]
+pub mod allocator;
 pub mod cli;
 pub mod server;

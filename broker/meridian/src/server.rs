@@ -3,6 +3,8 @@
 //! `listeners` opens the sockets, and `watched` lists the files that a running node reads again.
 //! `services` lists the background work.
 
+#[cfg(target_os = "linux")]
+mod huge_pages;
 pub(crate) mod kept_passwords;
 mod listeners;
 mod services;

@@ -19,6 +19,7 @@ mod follow_ups;
 mod founding;
 mod history;
 mod http;
+mod huge_pages;
 mod idle;
 mod ingest;
 mod kept_out;

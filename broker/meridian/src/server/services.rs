@@ -39,6 +39,8 @@ pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
     node.start_tenant_bill();
     node.start_duty(BillRetention::new(&node.cluster.meta));
     bridges::start(config, node);
+    #[cfg(target_os = "linux")]
+    super::huge_pages::start(node);
     let schedule = schedule_backups(config, node);
     let channels = config
         .notifications
