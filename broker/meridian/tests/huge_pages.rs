@@ -11,6 +11,16 @@ fn may_have_huge_pages(broker: &Broker) -> bool {
     broker.process("status").contains("THP_enabled:\t1")
 }
 
+/// Then a node may rightly do without huge pages.
+fn is_machine_half_full() -> bool {
+    let rows = std::fs::read_to_string("/proc/meminfo").unwrap();
+    let value = |name| -> u64 {
+        let mut after = rows.split_once(name).unwrap().1.split_whitespace();
+        after.next().unwrap().parse().unwrap()
+    };
+    2 * value("MemAvailable:") < value("MemTotal:")
+}
+
 /// 100 devices send 400 messages a second, until `is_enough`. They do not wait for their PUBACKs,
 /// so that a slow machine has the same rate.
 fn drive_until(broker: &Broker, what: &str, is_enough: impl Fn() -> bool) {
@@ -46,7 +56,7 @@ fn a_node_takes_huge_pages_for_a_fleet_unless_its_memory_is_tight() {
     assert!(!may_have_huge_pages(&roomy));
     let begun = Instant::now();
     drive_until(&roomy, "huge pages", || {
-        may_have_huge_pages(&roomy) == is_offered
+        may_have_huge_pages(&roomy) == is_offered || is_machine_half_full()
     });
     let needed = begun.elapsed();
     assert!(!roomy.log().contains("<jemalloc>"), "{}", roomy.log());

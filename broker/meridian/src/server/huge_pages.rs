@@ -12,11 +12,17 @@ use meridian_node::node::Node;
 
 use crate::allocator::{self, PageSize};
 
-/// Huge pages begin below this share of the node's limit of memory, in percent.
-const BEGIN_PERCENT: u64 = 40;
-/// They end above this share, long before the node is short of memory. The free pages that the node
-/// then gives back are fewer than the difference, so the huge pages do not begin again.
-const END_PERCENT: u64 = 60;
+/// Huge pages begin within both of these shares.
+const BEGIN_UP_TO: UsedMemory = UsedMemory {
+    of_limit_percent: 40,
+    of_machine_percent: 60,
+};
+/// They end above either of these, long before memory is short. The distance leaves room for the
+/// free pages that the node then gives back.
+const END_ABOVE: UsedMemory = UsedMemory {
+    of_limit_percent: 60,
+    of_machine_percent: 80,
+};
 /// They outlast a pause of the batch ticks for so long. After their end they stay off for as long.
 const SETTLING_DELAY: Duration = Duration::from_secs(60);
 
@@ -30,20 +36,57 @@ pub(super) fn start(node: &Node) {
         let mut choice = PageChoice::Small { since: None };
         loop {
             runtime::sleep(memory::POLL_INTERVAL).await;
-            let Some(taken) = memory::taken() else { return };
+            // A node without a free descriptor cannot measure, but may have one again later.
+            let Some(used) = UsedMemory::measure(bytes_max) else {
+                continue;
+            };
             let has_ticks = shards.iter().any(|shard| shard.ticks.are_on());
             let before = choice.size();
-            choice = choice.next(has_ticks, taken * 100 / bytes_max, runtime::now());
+            choice = choice.next(has_ticks, used, runtime::now());
             let size = choice.size();
             if size == before {
                 continue;
             }
             match runtime::blocking(move || allocator::use_pages(size)).await {
-                Ok(()) => tracing::info!(?size, taken, "The heap has another size of pages"),
-                Err(error) => tracing::warn!(?size, %error, "Could not change the heap's pages"),
+                Ok(()) => tracing::info!(?size, ?used, "Changed the pages of the heap"),
+                Err(error) => {
+                    tracing::warn!(?size, %error, "Could not change the pages of the heap");
+                }
             }
         }
     });
+}
+
+#[derive(Debug, Clone, Copy)]
+struct UsedMemory {
+    /// By this node, of `limits.max_memory`.
+    of_limit_percent: u64,
+    /// By all processes, because other programs or nodes may share the machine.
+    of_machine_percent: u64,
+}
+
+impl UsedMemory {
+    fn measure(bytes_max: u64) -> Option<Self> {
+        Some(UsedMemory {
+            of_limit_percent: memory::taken()? * 100 / bytes_max,
+            of_machine_percent: used_percent(&std::fs::read_to_string("/proc/meminfo").ok()?)?,
+        })
+    }
+
+    fn is_within(self, most: Self) -> bool {
+        self.of_limit_percent <= most.of_limit_percent
+            && self.of_machine_percent <= most.of_machine_percent
+    }
+}
+
+/// The share of the machine's memory that is not available, by the text of `/proc/meminfo`.
+fn used_percent(rows: &str) -> Option<u64> {
+    let value = |name| -> Option<u64> {
+        let (_, after) = rows.split_once(name)?;
+        after.split_whitespace().next()?.parse().ok()
+    };
+    let available = (value("MemAvailable:")? * 100).checked_div(value("MemTotal:")?)?;
+    100_u64.checked_sub(available)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,14 +98,14 @@ enum PageChoice {
 }
 
 impl PageChoice {
-    fn next(self, has_ticks: bool, memory_percent: u64, now: Instant) -> Self {
+    fn next(self, has_ticks: bool, used: UsedMemory, now: Instant) -> Self {
         let is_recent = |moment: Instant| now - moment < SETTLING_DELAY;
         let (huge, small) = (Self::Huge { ticked: now }, Self::Small { since: Some(now) });
         match self {
             Self::Small { since } if since.is_some_and(is_recent) => self,
-            Self::Small { .. } if has_ticks && memory_percent < BEGIN_PERCENT => huge,
+            Self::Small { .. } if has_ticks && used.is_within(BEGIN_UP_TO) => huge,
             Self::Small { .. } => self,
-            Self::Huge { .. } if memory_percent > END_PERCENT => small,
+            Self::Huge { .. } if !used.is_within(END_ABOVE) => small,
             Self::Huge { .. } if has_ticks => huge,
             Self::Huge { ticked } if is_recent(ticked) => self,
             Self::Huge { .. } => small,
@@ -85,25 +128,36 @@ mod tests {
     #[test]
     fn huge_pages_need_batch_ticks_and_spare_memory_and_do_not_flap() {
         let (start, mut choice) = (Instant::now(), PageChoice::Small { since: None });
-        for (second, has_ticks, memory_percent, expected) in [
-            (0, false, 5, Small),
-            (1, true, 40, Small),
-            (2, true, 39, Huge),
-            (100, true, 60, Huge),
+        for (second, has_ticks, of_limit_percent, of_machine_percent, expected) in [
+            (0, false, 5, 5, Small),
+            (1, true, 41, 5, Small),
+            (2, true, 5, 61, Small),
+            (3, true, 40, 60, Huge),
+            (100, true, 60, 80, Huge),
             // The fleet pauses, and then it is gone.
-            (159, false, 30, Huge),
-            (160, false, 30, Small),
-            (219, true, 30, Small),
-            (220, true, 30, Huge),
-            // The memory grows, and shrinks a little when the free pages go back.
-            (221, true, 61, Small),
-            (400, true, 50, Small),
-            (401, true, 39, Huge),
-            (402, false, 61, Small),
+            (159, false, 30, 30, Huge),
+            (160, false, 30, 30, Small),
+            (219, true, 30, 30, Small),
+            (220, true, 30, 30, Huge),
+            // The node grows, and shrinks a little when the free pages go back.
+            (221, true, 61, 30, Small),
+            (400, true, 50, 30, Small),
+            (401, true, 40, 30, Huge),
+            // Another program grows.
+            (402, true, 40, 81, Small),
         ] {
-            let now = start + Duration::from_secs(second);
-            choice = choice.next(has_ticks, memory_percent, now);
+            let used = UsedMemory {
+                of_limit_percent,
+                of_machine_percent,
+            };
+            choice = choice.next(has_ticks, used, start + Duration::from_secs(second));
             assert_eq!(choice.size(), expected, "at {second} s");
         }
+    }
+
+    #[test]
+    fn the_page_cache_does_not_count_as_used() {
+        let rows = "MemTotal:  4000 kB\nMemFree:  100 kB\nMemAvailable:  3000 kB\n";
+        assert_eq!(used_percent(rows), Some(25));
     }
 }
