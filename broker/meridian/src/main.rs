@@ -13,8 +13,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// it would otherwise return to the arena and fetch again at each batch tick. jemalloc 5.4
 /// needs another option for that, which `scripts/cargo-release` sets.
 ///
-/// The options in the last line are for `server/huge_pages.rs`. Each arena keeps its own free pages
-/// there, so a processor has one arena instead of four.
+/// The options in the last line are for `server/huge_pages.rs`. With huge pages, each arena keeps
+/// its free pages, so a processor has one arena instead of four.
 // SAFETY: jemalloc reads this symbol as a pointer to a C string, and defines it only weakly.
 #[allow(unsafe_code, reason = "jemalloc finds its options by this name")]
 #[unsafe(export_name = "malloc_conf")]
