@@ -88,6 +88,20 @@ pub fn taken() -> Option<u64> {
     kilobytes(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
 }
 
+/// The share of the machine's memory that all processes use, in percent. The page cache is free.
+#[must_use]
+pub fn machine_used_percent() -> Option<u64> {
+    used_percent(&fs::read_to_string("/proc/meminfo").ok()?)
+}
+
+fn used_percent(rows: &str) -> Option<u64> {
+    let (free, all) = (
+        kilobytes(rows, "MemAvailable:")?,
+        kilobytes(rows, "MemTotal:")?,
+    );
+    100_u64.checked_sub((free * 100).checked_div(all)?)
+}
+
 /// Memory that this machine has and the process's control groups allow, bytes.
 fn available() -> Option<u64> {
     let all = kilobytes(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:");
@@ -157,6 +171,12 @@ mod tests {
         assert_eq!(limits("0::/a/b\n"), [4000]);
         let version_1 = "5:cpu,cpuacct:/c/d\n4:memory:/c/d\n0::/\n";
         assert_eq!(limits(version_1), [2000, 9_223_372_036_854_771_712]);
+    }
+
+    #[test]
+    fn the_page_cache_does_not_count_as_used() {
+        let rows = "MemTotal:  4000 kB\nMemFree:  100 kB\nMemAvailable:  3000 kB\n";
+        assert_eq!(used_percent(rows), Some(25));
     }
 
     #[test]

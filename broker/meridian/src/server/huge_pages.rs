@@ -69,7 +69,7 @@ impl UsedMemory {
     fn measure(bytes_max: u64) -> Option<Self> {
         Some(UsedMemory {
             of_limit_percent: memory::taken()? * 100 / bytes_max,
-            of_machine_percent: used_percent(&std::fs::read_to_string("/proc/meminfo").ok()?)?,
+            of_machine_percent: memory::machine_used_percent()?,
         })
     }
 
@@ -77,16 +77,6 @@ impl UsedMemory {
         self.of_limit_percent <= most.of_limit_percent
             && self.of_machine_percent <= most.of_machine_percent
     }
-}
-
-/// The share of the machine's memory that is not available, by the text of `/proc/meminfo`.
-fn used_percent(rows: &str) -> Option<u64> {
-    let value = |name| -> Option<u64> {
-        let (_, after) = rows.split_once(name)?;
-        after.split_whitespace().next()?.parse().ok()
-    };
-    let available = (value("MemAvailable:")? * 100).checked_div(value("MemTotal:")?)?;
-    100_u64.checked_sub(available)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -153,11 +143,5 @@ mod tests {
             choice = choice.next(has_ticks, used, start + Duration::from_secs(second));
             assert_eq!(choice.size(), expected, "at {second} s");
         }
-    }
-
-    #[test]
-    fn the_page_cache_does_not_count_as_used() {
-        let rows = "MemTotal:  4000 kB\nMemFree:  100 kB\nMemAvailable:  3000 kB\n";
-        assert_eq!(used_percent(rows), Some(25));
     }
 }
