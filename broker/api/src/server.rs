@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use meridian_auth::tls::ListenerTls;
+use meridian_auth::tls::{ListenerTls, RecordSocket};
 use meridian_base::descriptors;
 use meridian_base::log_pace::LogPace;
 use meridian_base::runtime;
@@ -185,7 +185,7 @@ async fn secure(
     stream: TcpStream,
     address: SocketAddr,
     tls: &Arc<ListenerTls>,
-) -> io::Result<(TlsStream<TcpStream>, ApiPeer)> {
+) -> io::Result<(TlsStream<RecordSocket>, ApiPeer)> {
     let (stream, generation) = tls.accept(stream).await?;
     let client = ApiPeer::secured(address, &stream, tls, generation);
     Ok((stream, client))

@@ -3,10 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use meridian_auth::tls::{CertificateCheck, ListenerTls};
+use meridian_auth::tls::{CertificateCheck, ListenerTls, RecordSocket};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 /// See the module. Each request has it as an extension.
@@ -38,7 +37,7 @@ impl ApiPeer {
     /// certificate, if clients need one.
     pub(crate) fn secured(
         address: SocketAddr,
-        stream: &TlsStream<TcpStream>,
+        stream: &TlsStream<RecordSocket>,
         tls: &Arc<ListenerTls>,
         generation: Option<u64>,
     ) -> Self {

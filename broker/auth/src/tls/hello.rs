@@ -14,6 +14,8 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tokio_util::io::InspectReader;
 
+use super::socket::RecordSocket;
+
 /// Size of the largest record for a client that names none, with its header and all that TLS adds,
 /// bytes.
 pub(super) const RECORD_BYTES_MAX: usize = 4096;
@@ -41,11 +43,11 @@ pub(super) fn max_fragment_size(record_bytes: usize) -> usize {
 pub(super) async fn accept(
     stream: TcpStream,
     config: Arc<ServerConfig>,
-) -> io::Result<TlsStream<TcpStream>> {
+) -> io::Result<TlsStream<RecordSocket>> {
     let mut read = Vec::new();
     let recorded = InspectReader::new(stream, |bytes| read.extend_from_slice(bytes));
     let start = LazyConfigAcceptor::new(Acceptor::default(), recorded).await?;
-    let start = StartHandshake::from_parts(start.accepted, start.io.into_inner());
+    let start = StartHandshake::from_parts(start.accepted, RecordSocket(start.io.into_inner()));
     let config = with_records(config, record_bytes(&read));
     start.into_stream(config).await
 }

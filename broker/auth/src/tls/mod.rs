@@ -7,6 +7,7 @@
 
 mod hello;
 mod identity;
+mod socket;
 mod trust;
 
 use std::io;
@@ -26,6 +27,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
+pub use socket::RecordSocket;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 pub use trust::CertificateCheck;
@@ -210,7 +212,7 @@ impl ListenerTls {
     pub async fn accept(
         &self,
         stream: TcpStream,
-    ) -> io::Result<(TlsStream<TcpStream>, Option<u64>)> {
+    ) -> io::Result<(TlsStream<RecordSocket>, Option<u64>)> {
         let (config, generation) = self.current();
         let stream = hello::accept(stream, config).await?;
         Ok((stream, generation))

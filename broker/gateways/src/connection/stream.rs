@@ -4,6 +4,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 
+use meridian_auth::tls::RecordSocket;
 use meridian_websocket::WebSocketBytes;
 use rustls::pki_types::CertificateDer;
 use socket2::SockRef;
@@ -55,13 +56,13 @@ impl ClientStream for TcpStream {
     }
 }
 
-impl ClientStream for server::TlsStream<TcpStream> {
+impl ClientStream for server::TlsStream<RecordSocket> {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.get_ref().0.as_fd())
+        self.get_ref().0.0.socket()
     }
 
     fn tcp_mut(&mut self) -> Option<&mut TcpStream> {
-        Some(self.get_mut().0)
+        Some(&mut self.get_mut().0.0)
     }
     fn certificates(&self) -> &[CertificateDer<'static>] {
         self.get_ref().1.peer_certificates().unwrap_or_default()

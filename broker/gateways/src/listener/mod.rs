@@ -26,7 +26,7 @@ use connection_slots::ConnectionSlot;
 pub use connection_slots::{AddressLimits, ConnectionLimits, ConnectionSlots, LimitReached};
 use handshakes::Handshakes;
 use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
-use meridian_auth::tls::{CertificateCheck, ListenerTls};
+use meridian_auth::tls::{CertificateCheck, ListenerTls, RecordSocket};
 use meridian_base::client_trace::TracedClient;
 use meridian_core::broker::Broker;
 use meridian_mqtt::text::Text;
@@ -440,7 +440,11 @@ async fn shake(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Handshaken>
 async fn secure(
     stream: TcpStream,
     tls: &Arc<ListenerTls>,
-) -> io::Result<(TlsStream<TcpStream>, Option<Text>, Option<CertificateCheck>)> {
+) -> io::Result<(
+    TlsStream<RecordSocket>,
+    Option<Text>,
+    Option<CertificateCheck>,
+)> {
     let (stream, generation) = tls.accept(stream).await?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let user = tls.user(certificates);
