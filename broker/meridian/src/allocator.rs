@@ -11,9 +11,9 @@ use std::{fs, io};
 // Each program with this library needs the function `mallctl`.
 use tikv_jemallocator as _;
 
-/// How long jemalloc keeps free pages among huge ones: ten hours. Without any limit, it would also
-/// keep the buffers from 1 MiB on.
-const LONG_DECAY_MS: isize = 36_000_000;
+/// The decay time with which jemalloc keeps all free pages. A long time would not do: whenever
+/// jemalloc's thread wakes, it gives back all pages that were freed in the present 200th of it.
+const NO_DECAY: isize = -1;
 const KERNEL_SETTINGS: &str = "/sys/kernel/mm/transparent_hugepage";
 
 /// The size of the pages for new memory of the heap.
@@ -43,32 +43,39 @@ pub(crate) fn has_huge_pages() -> bool {
         && setting("hpage_pmd_size").is_ok_and(|bytes| bytes.trim().parse() == Ok(2 << 20))
 }
 
-/// Changes the size of the pages. That gives all free pages back, which can take milliseconds.
+/// Changes the size of the pages. That gives free pages back, which can take milliseconds.
 pub(crate) fn use_pages(size: PageSize) -> io::Result<()> {
     allow_huge_pages(size == PageSize::Huge)?;
     set_decay(match size {
         // SAFETY: this option has the type `ssize_t`.
         PageSize::Small => unsafe { read(c"opt.dirty_decay_ms") }?,
-        PageSize::Huge => LONG_DECAY_MS,
+        PageSize::Huge => NO_DECAY,
     })
 }
 
-/// Sets the time for which all arenas keep free pages, except those that keep none, or all.
-fn set_decay(mut decay_ms: isize) -> io::Result<()> {
-    // SAFETY: this value has the type `unsigned`.
-    let arenas: c_uint = unsafe { read(c"arenas.narenas") }?;
-    // First the value for new arenas, because a thread may create one meanwhile.
-    let owners = (0..arenas).map(|arena| format!("arena.{arena}"));
-    for owner in std::iter::once("arenas".to_owned()).chain(owners) {
-        let name = CString::new(format!("{owner}.dirty_decay_ms"))?;
-        // SAFETY: these values have the type `ssize_t`. That of an unused arena cannot be read.
-        if unsafe { read::<isize>(&name) }.is_ok_and(|present_ms| present_ms > 0) {
-            let (new, bytes) = ((&raw mut decay_ms).cast(), size_of::<isize>());
-            // SAFETY: the name is a C string, and the new value has its type.
-            outcome(unsafe { mallctl(name.as_ptr(), null_mut(), null_mut(), new, bytes) })?;
-        }
+/// Sets the time for which the arenas of the threads keep free pages. The arena behind them has the
+/// buffers from 1 MiB on, and keeps its time: their sizes differ too much for a reuse.
+fn set_decay(decay_ms: isize) -> io::Result<()> {
+    // SAFETY: this option has the type `unsigned`.
+    let arenas: c_uint = unsafe { read(c"opt.narenas") }?;
+    for arena in 0..arenas {
+        create_arena(arena)?;
+        let name = CString::new(format!("arena.{arena}.dirty_decay_ms"))?;
+        // SAFETY: this value has the type `ssize_t`.
+        unsafe { write(&name, decay_ms) }?;
     }
     Ok(())
+}
+
+/// Creates an arena that no thread has used yet, which would get the default time later. jemalloc
+/// does that only for a thread that moves there.
+fn create_arena(arena: c_uint) -> io::Result<()> {
+    // SAFETY: this value has the type `unsigned`.
+    unsafe {
+        let own: c_uint = read(c"thread.arena")?;
+        write(c"thread.arena", arena)?;
+        write(c"thread.arena", own)
+    }
 }
 
 /// Gives back the free pages of all arenas, for which the number 4096 stands.
@@ -118,6 +125,16 @@ unsafe fn read<T>(name: &CStr) -> io::Result<T> {
     }
 }
 
+/// Changes a value of jemalloc.
+///
+/// # Safety
+/// jemalloc(3) must give `name` the type `T`.
+unsafe fn write<T>(name: &CStr, mut value: T) -> io::Result<()> {
+    let (new, bytes) = ((&raw mut value).cast(), size_of::<T>());
+    // SAFETY: the name is a C string, and jemalloc reads at most `bytes`.
+    outcome(unsafe { mallctl(name.as_ptr(), null_mut(), null_mut(), new, bytes) })
+}
+
 fn outcome(code: c_int) -> io::Result<()> {
     match code {
         0 => Ok(()),
@@ -137,17 +154,73 @@ unsafe extern "C" {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
+    unsafe extern "C" {
+        fn mallocx(bytes: usize, flags: c_int) -> *mut c_void;
+        fn dallocx(block: *mut c_void, flags: c_int);
+    }
+
+    fn decay_ms(arena: c_uint) -> isize {
+        let name = CString::new(format!("arena.{arena}.dirty_decay_ms")).unwrap();
+        // SAFETY: this value has the type `ssize_t`.
+        unsafe { read(&name) }.unwrap()
+    }
+
+    /// The free pages of an arena that it has not given back.
+    fn kept_pages(arena: c_uint) -> usize {
+        let name = CString::new(format!("stats.arenas.{arena}.pdirty")).unwrap();
+        // SAFETY: these values have the types `uint64_t` and `size_t`.
+        unsafe { write(c"epoch", 1_u64).and_then(|()| read(&name)) }.unwrap()
+    }
+
+    /// Without an arena, jemalloc chooses one.
+    fn allocate_and_free(bytes: usize, arena: Option<c_uint>) {
+        let flags = arena.map_or(0, |arena| (arena.cast_signed() + 1) << 20);
+        // SAFETY: the flags are those of `MALLOCX_ARENA`, and nothing uses the block.
+        unsafe { dallocx(mallocx(bytes, flags), 0) }
+    }
+
+    /// Gives jemalloc's thread work in a new arena, and waits until it has done that.
+    fn wake_background_thread() {
+        // SAFETY: jemalloc(3) gives these values these types.
+        let arena = unsafe {
+            let arena: c_uint = read(c"arenas.create").unwrap();
+            let name = CString::new(format!("arena.{arena}.dirty_decay_ms")).unwrap();
+            write(&name, 500_isize).unwrap();
+            allocate_and_free(4 << 20, Some(arena));
+            write(c"max_background_threads", 1_usize).unwrap();
+            write(c"background_thread", true).unwrap();
+            arena
+        };
+        for _ in 0..3000 {
+            if kept_pages(arena) == 0 {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        panic!("jemalloc's thread has not run");
+    }
+
     #[test]
-    fn present_and_new_arenas_keep_free_pages_only_among_huge_ones() {
-        // SAFETY: these values have the type `ssize_t`.
-        let decay_ms = |name| unsafe { read::<isize>(name) }.unwrap();
-        let of_arenas = || [c"arena.0.dirty_decay_ms", c"arenas.dirty_decay_ms"].map(decay_ms);
-        let usual = of_arenas();
+    fn only_the_arenas_of_threads_keep_their_free_pages_and_only_among_huge_ones() {
+        // SAFETY: these values have the type `unsigned`.
+        let number = |name| unsafe { read::<c_uint>(name) }.unwrap();
+        let (arenas, own) = (number(c"opt.narenas"), number(c"thread.arena"));
+        allocate_and_free(64 << 20, None);
+        let (usual, of_buffers) = (decay_ms(own), decay_ms(arenas));
+
         use_pages(PageSize::Huge).unwrap();
-        assert_eq!(of_arenas(), [LONG_DECAY_MS; 2]);
+        allocate_and_free(4 << 20, None);
+        let kept = kept_pages(own);
+        wake_background_thread();
+        assert!(2 * kept_pages(own) > kept, "of {kept} pages");
+        assert!((0..arenas).all(|arena| decay_ms(arena) == NO_DECAY));
+        assert_eq!(decay_ms(arenas), of_buffers);
+
         use_pages(PageSize::Small).unwrap();
-        assert_eq!(of_arenas(), usual);
+        assert!((0..arenas).all(|arena| decay_ms(arena) == usual));
     }
 }
