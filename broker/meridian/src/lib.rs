@@ -5,4 +5,6 @@
 #[cfg(target_os = "linux")]
 pub mod allocator;
 pub mod cli;
+#[cfg(not(target_env = "msvc"))]
+pub mod heap;
 pub mod server;

@@ -4,13 +4,13 @@ use std::process::ExitCode;
 
 #[cfg(not(target_env = "msvc"))]
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: meridian::heap::Heap = meridian::heap::Heap;
 
 /// The options of jemalloc. Without its thread, it gives freed memory back to the system only while
 /// the same arena allocates, so a node that has become quiet would keep its peak. Buffers from
-/// 1 MiB on go back at once: a large change is copied on several threads, which do not get the free
-/// pages of each other. The cache of a thread keeps the small values of a whole log entry, which
-/// it would otherwise return to the arena and fetch again at each batch tick. jemalloc 5.4
+/// 1 MiB on share one arena: a large change is copied on several threads, which would not get the
+/// free pages of each other. The cache of a thread keeps the small values of a whole log entry,
+/// which it would otherwise return to the arena and fetch again at each batch tick. jemalloc 5.4
 /// needs another option for that, which `scripts/cargo-release` sets.
 ///
 /// The options in the last line are for `server/huge_pages.rs`. With huge pages, each arena keeps
