@@ -11,8 +11,8 @@ use std::{fs, io};
 // Each program with this library needs the function `mallctl`.
 use tikv_jemallocator as _;
 
-/// The decay time with which jemalloc keeps all free pages. A long time would not do: whenever
-/// jemalloc's thread wakes, it gives back all pages that were freed in the present 200th of it.
+/// The decay time with which jemalloc keeps all free pages. A long time is not enough: each time
+/// that jemalloc's background thread wakes, it gives back the pages freed in the current epoch.
 const NO_DECAY: isize = -1;
 const KERNEL_SETTINGS: &str = "/sys/kernel/mm/transparent_hugepage";
 
@@ -53,8 +53,8 @@ pub(crate) fn use_pages(size: PageSize) -> io::Result<()> {
     })
 }
 
-/// Sets the time for which the arenas of the threads keep free pages. The arena behind them has the
-/// buffers from 1 MiB on, and keeps its time: their sizes differ too much for a reuse.
+/// Sets the time for which the arenas of the threads keep free pages. The oversize arena, which has
+/// the buffers from 1 MiB on, is left out: their sizes differ too much for a reuse.
 fn set_decay(decay_ms: isize) -> io::Result<()> {
     // SAFETY: this option has the type `unsigned`.
     let arenas: c_uint = unsafe { read(c"opt.narenas") }?;
