@@ -14,6 +14,8 @@ use tikv_jemallocator as _;
 /// The decay time with which jemalloc keeps all free pages. A long time is not enough: each time
 /// that jemalloc's background thread wakes, it gives back the pages freed in the current epoch.
 const NO_DECAY: isize = -1;
+/// jemalloc 5.3 gives a free range of this size in the oversize arena back at once.
+const RELEASED_BYTES_MIN: usize = 1 << 20;
 const KERNEL_SETTINGS: &str = "/sys/kernel/mm/transparent_hugepage";
 
 /// The size of the pages for new memory of the heap.
@@ -21,7 +23,8 @@ const KERNEL_SETTINGS: &str = "/sys/kernel/mm/transparent_hugepage";
 pub(crate) enum PageSize {
     /// Free pages go back to the system after some seconds.
     Small,
-    /// Free pages stay, because the kernel splits a huge page of which it gets a part back.
+    /// The free pages among small values stay, because the kernel splits a huge page of which it
+    /// gets a part back.
     Huge,
 }
 
@@ -31,6 +34,22 @@ pub fn prepare() {
     if asks_for_huge_pages() {
         // The log is not set up yet. A kernel without this command has no huge pages either.
         let _unknown_command = allow_huge_pages(false);
+    }
+    // An operator can turn that arena off in `MALLOC_CONF`.
+    let _no_such_arena = reuse_oversize_buffers();
+}
+
+/// Lets the oversize arena keep free buffers for the usual time. jemalloc 5.4 does that by itself.
+/// Version 5.3 would give each buffer back at once, so each log entry would need new pages.
+fn reuse_oversize_buffers() -> io::Result<()> {
+    // SAFETY: jemalloc(3) gives these values these types, and nothing uses the block.
+    unsafe {
+        // jemalloc creates the arena for the first such buffer.
+        let bytes: usize = read(c"opt.oversize_threshold")?;
+        dallocx(mallocx(2 * bytes.max(1), 0), 0);
+        let arena: c_uint = read(c"opt.narenas")?;
+        write(&of_arena(arena, "dirty_decay_ms")?, usual_decay_ms()?)?;
+        write(&of_arena(arena, "oversize_threshold")?, RELEASED_BYTES_MIN)
     }
 }
 
@@ -47,22 +66,25 @@ pub(crate) fn has_huge_pages() -> bool {
 pub(crate) fn use_pages(size: PageSize) -> io::Result<()> {
     allow_huge_pages(size == PageSize::Huge)?;
     set_decay(match size {
-        // SAFETY: this option has the type `ssize_t`.
-        PageSize::Small => unsafe { read(c"opt.dirty_decay_ms") }?,
+        PageSize::Small => usual_decay_ms()?,
         PageSize::Huge => NO_DECAY,
     })
 }
 
+fn usual_decay_ms() -> io::Result<isize> {
+    // SAFETY: this option has the type `ssize_t`.
+    unsafe { read(c"opt.dirty_decay_ms") }
+}
+
 /// Sets the time for which the arenas of the threads keep free pages. The oversize arena, which has
-/// the buffers from 1 MiB on, is left out: their sizes differ too much for a reuse.
+/// the buffers, is left out: their sizes differ so much that its free pages would pile up.
 fn set_decay(decay_ms: isize) -> io::Result<()> {
     // SAFETY: this option has the type `unsigned`.
     let arenas: c_uint = unsafe { read(c"opt.narenas") }?;
     for arena in 0..arenas {
         create_arena(arena)?;
-        let name = CString::new(format!("arena.{arena}.dirty_decay_ms"))?;
         // SAFETY: this value has the type `ssize_t`.
-        unsafe { write(&name, decay_ms) }?;
+        unsafe { write(&of_arena(arena, "dirty_decay_ms")?, decay_ms) }?;
     }
     Ok(())
 }
@@ -111,6 +133,11 @@ fn allow_huge_pages(is_allowed: bool) -> io::Result<()> {
     }
 }
 
+/// The name of a value of one arena.
+fn of_arena(arena: c_uint, value: &str) -> io::Result<CString> {
+    Ok(CString::new(format!("arena.{arena}.{value}"))?)
+}
+
 /// Reads a value of jemalloc.
 ///
 /// # Safety
@@ -150,6 +177,8 @@ unsafe extern "C" {
         new: *mut c_void,
         new_bytes: usize,
     ) -> c_int;
+    fn mallocx(bytes: usize, flags: c_int) -> *mut c_void;
+    fn dallocx(block: *mut c_void, flags: c_int);
 }
 
 #[cfg(test)]
@@ -158,15 +187,9 @@ mod tests {
 
     use super::*;
 
-    unsafe extern "C" {
-        fn mallocx(bytes: usize, flags: c_int) -> *mut c_void;
-        fn dallocx(block: *mut c_void, flags: c_int);
-    }
-
     fn decay_ms(arena: c_uint) -> isize {
-        let name = CString::new(format!("arena.{arena}.dirty_decay_ms")).unwrap();
         // SAFETY: this value has the type `ssize_t`.
-        unsafe { read(&name) }.unwrap()
+        unsafe { read(&of_arena(arena, "dirty_decay_ms").unwrap()) }.unwrap()
     }
 
     /// The free pages of an arena that it has not given back.
@@ -188,8 +211,7 @@ mod tests {
         // SAFETY: jemalloc(3) gives these values these types.
         let arena = unsafe {
             let arena: c_uint = read(c"arenas.create").unwrap();
-            let name = CString::new(format!("arena.{arena}.dirty_decay_ms")).unwrap();
-            write(&name, 500_isize).unwrap();
+            write(&of_arena(arena, "dirty_decay_ms").unwrap(), 500_isize).unwrap();
             allocate_and_free(4 << 20, Some(arena));
             write(c"max_background_threads", 1_usize).unwrap();
             write(c"background_thread", true).unwrap();
@@ -202,6 +224,16 @@ mod tests {
             std::thread::sleep(Duration::from_millis(10));
         }
         panic!("jemalloc's thread has not run");
+    }
+
+    #[test]
+    fn the_oversize_arena_keeps_a_free_buffer_for_the_next_one() {
+        reuse_oversize_buffers().unwrap();
+        // SAFETY: this option has the type `unsigned`.
+        let arena = unsafe { read(c"opt.narenas") }.unwrap();
+        allocate_and_free(256 << 10, Some(arena));
+        assert!(kept_pages(arena) > 0);
+        assert_eq!(decay_ms(arena), usual_decay_ms().unwrap());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_base::memory;
 use meridian_mqtt::packet::{QoS, Version};
 
 use crate::support::Broker;
@@ -11,14 +12,21 @@ fn may_have_huge_pages(broker: &Broker) -> bool {
     broker.process("status").contains("THP_enabled:\t1")
 }
 
-/// Then a node may rightly do without huge pages.
-fn is_machine_half_full() -> bool {
-    let rows = std::fs::read_to_string("/proc/meminfo").unwrap();
-    let value = |name| -> u64 {
-        let mut after = rows.split_once(name).unwrap().1.split_whitespace();
-        after.next().unwrap().parse().unwrap()
+/// Starts a node, and gives it a fleet until it has the huge pages that the kernel offers.
+fn start_with_huge_pages() -> Broker {
+    let setting = |name| {
+        let path = format!("/sys/kernel/mm/transparent_hugepage/{name}");
+        std::fs::read_to_string(path).unwrap_or_default()
     };
-    2 * value("MemAvailable:") < value("MemTotal:")
+    let is_offered =
+        !setting("enabled").contains("[never]") && setting("hpage_pmd_size").trim() == "2097152";
+    let broker = Broker::start("[limits]\nmax_memory = \"2GB\"\n");
+    assert!(!may_have_huge_pages(&broker));
+    drive_until(&broker, "huge pages", || {
+        // On a machine that is half full, a node may rightly do without them.
+        may_have_huge_pages(&broker) == is_offered || memory::machine_used_percent() >= Some(50)
+    });
+    broker
 }
 
 /// 100 devices send 400 messages a second, until `is_enough`. They do not wait for their PUBACKs,
@@ -45,19 +53,8 @@ fn drive_until(broker: &Broker, what: &str, is_enough: impl Fn() -> bool) {
 
 #[test]
 fn a_node_takes_huge_pages_for_a_fleet_unless_its_memory_is_tight() {
-    let setting = |name| {
-        let path = format!("/sys/kernel/mm/transparent_hugepage/{name}");
-        std::fs::read_to_string(path).unwrap_or_default()
-    };
-    let is_offered =
-        !setting("enabled").contains("[never]") && setting("hpage_pmd_size").trim() == "2097152";
-
-    let roomy = Broker::start("[limits]\nmax_memory = \"2GB\"\n");
-    assert!(!may_have_huge_pages(&roomy));
     let begun = Instant::now();
-    drive_until(&roomy, "huge pages", || {
-        may_have_huge_pages(&roomy) == is_offered || is_machine_half_full()
-    });
+    let roomy = start_with_huge_pages();
     let needed = begun.elapsed();
     assert!(!roomy.log().contains("<jemalloc>"), "{}", roomy.log());
 
@@ -71,4 +68,28 @@ fn a_node_takes_huge_pages_for_a_fleet_unless_its_memory_is_tight() {
     let end = Instant::now() + 2 * needed;
     drive_until(&tight, "the end", || Instant::now() > end);
     assert!(!may_have_huge_pages(&tight));
+}
+
+#[test]
+fn a_node_with_huge_pages_gives_the_memory_of_free_buffers_back() {
+    let broker = start_with_huge_pages();
+    let [mut stuck, mut publisher] = ["stuck", "publisher"].map(|id| {
+        let mut client = Client::tcp(broker.mqtt, Version::V5);
+        client.login(Login::new(id));
+        client
+    });
+    stuck.subscribe(&["maps"], QoS::AtMostOnce);
+    let before = broker.resident();
+    for _ in 0..560 {
+        publisher.send("maps", &"x".repeat(100_000)).unwrap();
+    }
+    broker.until("the messages to wait", || {
+        broker.resident() > before + (45 << 20)
+    });
+    let peak = broker.resident();
+    drop(stuck);
+    // The devices keep the node from ending its huge pages, which would free all memory.
+    drive_until(&broker, "the memory to be given back", || {
+        broker.resident() < peak - (20 << 20)
+    });
 }
