@@ -90,6 +90,12 @@ fn fixes_do_not_overtake_one_that_follows_its_region() {
     pass(Scenario::Light, 20_823_002_313..20_823_002_314);
 }
 
+/// A node starts while the shard of a region is being removed, and a client publishes there.
+#[test]
+fn messages_keep_their_order_on_a_node_that_starts_during_the_removal_of_their_shard() {
+    pass(Scenario::Homes, 20_827_000_028..20_827_000_029);
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

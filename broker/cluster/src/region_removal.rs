@@ -334,7 +334,9 @@ pub(super) async fn follow_removals(local: &RegionShards) {
             continue;
         }
         let map = local.groups.shards.map();
-        if map.stage(&region.name) == Some(MoveStage::Routed) {
+        // A node that starts after the close has never routed the topics to the shard.
+        let stage = map.stage(&region.name);
+        if matches!(stage, Some(MoveStage::Opened | MoveStage::Routed)) {
             // New publications wait. The change also wakes the handover, which then gives all
             // sessions the last messages.
             let closing = map.with_stage(shard.index, MoveStage::Closing);

@@ -403,7 +403,7 @@ impl RegionShards {
             open,
             sealed: self.has_left(&region),
             routed: stage == Some(MoveStage::Routed),
-            closed: stage != Some(MoveStage::Routed) && shard.outline().is_closed(),
+            closed: matches!(stage, Some(MoveStage::Closing) | None) && shard.outline().is_closed(),
             returned: stage.is_none(),
             written: shard
                 .written
