@@ -96,6 +96,12 @@ fn messages_keep_their_order_on_a_node_that_starts_during_the_removal_of_their_s
     pass(Scenario::Homes, 20_827_000_028..20_827_000_029);
 }
 
+/// A light node gains a replica, lags, and then gets a snapshot.
+#[test]
+fn a_snapshot_disconnects_live_subscribers_of_a_replica_that_was_gained_after_the_start() {
+    pass(Scenario::Homes, 20_827_000_365..20_827_000_366);
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

@@ -75,7 +75,8 @@ impl Replicas {
         let init = (with_replica || self.backend.needs_replica(name, init)).then_some(init);
         let sources = sources.iter().filter_map(|name| self.shards.named(name));
         let sources = sources.map(|shard| Arc::clone(&shard.state)).collect();
-        let effects = |core: &Core| self.effects(index, core, sources);
+        let has_replica = init.is_some();
+        let effects = |core: &Core| self.effects(index, core, sources, has_replica);
         let opening = (self.shared).open_shard((index, name), effects, &self.backend, init);
         opening.await
     }
@@ -247,6 +248,7 @@ impl Replicas {
         index: ShardIndex,
         core: &Core,
         sources: Vec<Arc<Mutex<ShardState>>>,
+        has_replica: bool,
     ) -> Arc<dyn EffectSink> {
         Arc::new(ShardEffects {
             shard: index,
@@ -265,7 +267,8 @@ impl Replicas {
             },
             leading: Arc::clone(&core.leading),
             follow_ups: self.follow_ups.clone(),
-            started: AtomicBool::new(false),
+            // Without a replica, no state is restored at the start.
+            started: AtomicBool::new(!has_replica),
             sources: Mutex::new(sources),
         })
     }

@@ -37,7 +37,7 @@ pub struct ShardEffects {
     pub(crate) routes: SessionRoutes,
     pub(crate) leading: Arc<Leading>,
     pub(crate) follow_ups: FollowUps,
-    /// The state was restored once, at the start. Any later restore replaces state that subscribers
+    /// The shard has its first state or outline. Any later restore replaces state that subscribers
     /// already follow.
     pub(crate) started: AtomicBool,
     /// The shards that its region comes from. Emptied at the first event of this shard.
