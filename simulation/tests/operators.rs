@@ -82,6 +82,44 @@ fn two_changes_of_roles_at_the_same_time_leave_enough_voters() {
     cluster.end();
 }
 
+/// The shards would give up a voter as soon as the log has the second role, also if it is taken
+/// back a moment later.
+#[test]
+fn a_node_that_has_missed_a_change_of_a_role_cannot_take_a_needed_voter() {
+    let sim = Sim::new(0);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = start_with(&sim, Layout::of_run(&sim, Scenario::Light, Plan::Ordinary));
+    sim.run_until(sim.now() + 3 * SECOND, || false);
+    let (informed, lagging) = (member(&cluster, 3), member(&cluster, 5));
+    for other in 1..5 {
+        cluster.network.cut(other, 5);
+        cluster.network.cut(5, other);
+    }
+    sim.run_until(sim.now() + 8 * SECOND, || false);
+    let first = Arc::clone(&informed);
+    let changing = async move { change_copies(&first, NodeId(1), Copies::Sessions).await };
+    assert_eq!(call(&sim, 3, changing), Ok(()));
+    let answer = Arc::new(Mutex::new(None));
+    let stored = Arc::clone(&answer);
+    let changing = async move {
+        let changed = change_copies(&lagging, NodeId(2), Copies::Sessions).await;
+        *stored.lock() = Some(changed);
+    };
+    sim.spawn(5, changing.boxed());
+    sim.run_until(sim.now() + SECOND, || false);
+    cluster.network.restore_links();
+    sim.run_until(sim.now() + WAIT_MAX, || {
+        assert_eq!(copies_of(&informed.meta.lock(), NodeId(2)), Copies::Share);
+        answer.lock().is_some()
+    });
+    let refusal = RoleRefusal::TooFewVoters {
+        left: 2,
+        replication: 3,
+    };
+    assert_eq!(*answer.lock(), Some(Err(refusal)));
+    cluster.end();
+}
+
 /// `cluster evict` must not remove a node that only the called node has lost.
 #[test]
 fn a_node_that_is_connected_to_another_node_is_not_lost() {

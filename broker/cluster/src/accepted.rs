@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
+use meridian_core::agreed::Agreed;
 use meridian_core::shards::CommandRefusal;
 use meridian_proto::NodeId;
 use meridian_shard::log::{ClusterNode, MetaEntry};
 use meridian_shard::{MetaState, facts, replacing, standby};
 
 use super::meta_log::MetaLog;
+use super::placement_rule::Voting;
 
 /// Number of nodes that are accepted without an operator, however few copies there are, because
 /// shards are spread over them.
@@ -71,6 +73,15 @@ fn noted(meta: &MetaState) -> Vec<NodeId> {
         noted
     } else {
         Vec::new()
+    }
+}
+
+/// Returns how many nodes vote in a group, and which ones may.
+pub(super) fn voting(meta: &MetaState, agreed: &Agreed) -> Voting {
+    Voting {
+        replication: agreed.settings().replication,
+        accepted: accepted(meta),
+        standbys: standby::standbys(meta),
     }
 }
 

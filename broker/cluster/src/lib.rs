@@ -53,6 +53,7 @@ mod region_questions;
 mod region_removal;
 mod region_routing;
 mod region_steps;
+mod region_voters;
 mod regions;
 mod removal;
 mod replaced;

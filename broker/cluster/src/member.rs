@@ -27,6 +27,7 @@ use meridian_shard::log;
 use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
 
+use super::accepted::voting;
 use super::activity::ActivityMeter;
 use super::clients::LocalClients;
 use super::copies::Copies;
@@ -36,12 +37,13 @@ use super::lease::LeaseKeeper;
 use super::links::{HalfLinks, Links};
 use super::load::LoadMeter;
 use super::members::GroupPlacer;
-use super::meta_log::MetaLog;
+use super::meta_log::{ConflictCheck, MetaLog};
 use super::options::{BalanceOptions, ClusterOptions};
 use super::other_nodes::OtherNodes;
 use super::passwords::PasswordExchange;
 use super::readiness::Readiness;
 use super::region_questions;
+use super::region_voters::takes_needed_voter;
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
 use super::session_search::SessionSearch;
@@ -250,10 +252,13 @@ fn readiness(
     replicas: Replicas,
     meta: Group<MetaMachine>,
 ) -> Arc<Readiness> {
+    let agreed = Arc::clone(&replicas.tracking.agreed);
+    let conflicts: ConflictCheck =
+        Box::new(move |meta, entry| takes_needed_voter(meta, || voting(meta, &agreed), entry));
     let groups = Arc::new(LocalGroups {
         id: replicas.tracking.id,
         is_alone: options.entry.is_none(),
-        meta: Arc::new(MetaLog::new(meta, &replicas)),
+        meta: Arc::new(MetaLog::new(meta, &replicas, conflicts)),
         shards: Arc::clone(&replicas.shards),
         backend: Arc::clone(&replicas.backend),
         transport: replicas.shared.transport.clone(),

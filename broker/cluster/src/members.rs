@@ -17,11 +17,11 @@ use meridian_core::shards::{Shard, store_suppressed_fixes};
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, MembersProgress};
 use meridian_shard::log::{ClusterNode, Placement};
-use meridian_shard::{META_GROUP, MetaState, standby};
+use meridian_shard::{META_GROUP, MetaState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::accepted::accepted;
+use super::accepted::voting;
 use super::balanced::{self, BalancedPlace};
 use super::copies::{copies_of, is_session_shard, light_nodes};
 use super::day_sources::keep_sources;
@@ -176,11 +176,7 @@ impl GroupPlacer {
 
     /// Returns the voting rules for the cluster's groups.
     pub(crate) fn voting(&self, meta: &MetaState) -> Voting {
-        Voting {
-            replication: self.agreed.settings().replication,
-            accepted: accepted(meta),
-            standbys: standby::standbys(meta),
-        }
+        voting(meta, &self.agreed)
     }
 }
 

@@ -44,6 +44,9 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Changes that follow from records, and that the leader can have under way at once.
 const TURNS: usize = 256;
 
+/// Tells whether a change conflicts with other records than those that it replaces.
+pub(super) type ConflictCheck = Box<dyn Fn(&MetaState, &log::MetaEntry) -> bool + Send + Sync>;
+
 /// This node's replica of the meta group, and its way to the leader.
 #[derive(ThreadSafe)]
 pub struct MetaLog {
@@ -56,6 +59,7 @@ pub struct MetaLog {
     clock: Mutex<LeaderClock>,
     /// Held by the leader while it makes a change that follows from a record: see [`turn_of`].
     replacement_turns: [tokio::sync::Mutex<()>; TURNS],
+    conflicts: ConflictCheck,
     /// Held from the check of a table's limits until the new record is stored.
     addition_turn: tokio::sync::Mutex<()>,
     has_caught_up: AtomicBool,
@@ -64,7 +68,11 @@ pub struct MetaLog {
 }
 
 impl MetaLog {
-    pub(super) fn new(group: Group<MetaMachine>, replicas: &Replicas) -> Self {
+    pub(super) fn new(
+        group: Group<MetaMachine>,
+        replicas: &Replicas,
+        conflicts: ConflictCheck,
+    ) -> Self {
         MetaLog {
             id: replicas.tracking.id,
             state: Arc::clone(&replicas.meta),
@@ -73,6 +81,7 @@ impl MetaLog {
             peers: replicas.dispatch.peers.clone(),
             clock: Mutex::new(LeaderClock::new(Arc::clone(&replicas.shared.clocks), 0)),
             replacement_turns: std::array::from_fn(|_| tokio::sync::Mutex::default()),
+            conflicts,
             addition_turn: tokio::sync::Mutex::default(),
             // A simulation has no accounts, for which a node would wait.
             has_caught_up: AtomicBool::new(replicas.backend.storage().is_none()),
@@ -365,7 +374,7 @@ impl MetaLog {
         if term.is_some_and(|term| !self.leads_in(term)) {
             return Err(CommandRefusal::Unavailable);
         }
-        if !still_replaces(&self.lock(), &mut entry) {
+        if !still_replaces(&self.lock(), &mut entry) || (self.conflicts)(&self.lock(), &entry) {
             return Ok(MetaReply::Overtaken);
         }
         let moves_facts =

@@ -14,6 +14,7 @@ use super::copies::{Copies, is_session_shard, light_nodes};
 use super::member::Member;
 use super::meta_log::entry_of;
 use super::placement_rule::Voting;
+use super::region_voters::too_few_without;
 
 /// How long this node waits until its copy of the meta group has a new role.
 const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,7 +92,8 @@ pub async fn change_copies(node: &Member, id: NodeId, copies: Copies) -> Result<
 }
 
 /// Takes the role `sessions` back if too few voters are left. `before`: the former entry of the
-/// node. The leader compares only that entry, so another node may have got the role meanwhile.
+/// node. A leader of release 0.3 compares only that entry, so another node may have got the role
+/// meanwhile.
 async fn keep_enough_voters(node: &Member, before: &log::ClusterNode) -> Result<(), RoleRefusal> {
     let id = NodeId(before.id);
     // A copy with this change has all earlier ones.
@@ -135,16 +137,9 @@ fn check_voters(
     voting: &Voting,
     member: &log::ClusterNode,
 ) -> Result<(), RoleRefusal> {
-    let id = NodeId(member.id);
-    let can_vote = |id: &NodeId, node: &log::ClusterNode| {
-        let stores = Copies::of(node) != Copies::Sessions && !node.leaving;
-        stores && voting.accepted.contains(id) && !voting.standbys.contains(id)
-    };
-    let others = meta.nodes().iter().filter(|(other, _)| **other != id);
-    let left = others.filter(|(id, node)| can_vote(id, node)).count();
     let replication = voting.replication;
-    if can_vote(&id, member) && left < replication {
-        return Err(RoleRefusal::TooFewVoters { left, replication });
+    match too_few_without(meta, voting, member) {
+        Some(left) => Err(RoleRefusal::TooFewVoters { left, replication }),
+        None => Ok(()),
     }
-    Ok(())
 }
