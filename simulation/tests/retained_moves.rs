@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_core::router::{MoveStage, RoutedMessage};
+use meridian_core::router::{MoveStage, RoutedMessage, ShardMap};
 use meridian_core::shards::Shard;
 use meridian_mqtt::packet::{Packet, PacketId, Publish, QoS};
 use meridian_node::node::Node;
@@ -178,6 +178,42 @@ fn a_session_that_has_subscribed_during_the_move_gets_the_rest_in_its_next_conne
     let reader = connect(&environment, PERSISTENT);
     let last = last_statuses(&environment, reader);
     assert_eq!(last, [("old".into(), VANS)]);
+    environment.cluster.end();
+}
+
+/// Begins a move that node 1 cannot finish while the returned map is in use.
+fn stall_routing(environment: &Environment) -> Arc<ShardMap> {
+    move_region(environment, MoveStage::Opened);
+    let node = environment.cluster.node(1).unwrap();
+    let former = node.shards.map();
+    pass_seconds(&environment.cluster.sim, 5);
+    assert_eq!(node.shards.map().stage(REGION), Some(MoveStage::Held));
+    former
+}
+
+#[test]
+fn a_node_that_is_late_with_a_move_grants_no_subscription_to_outdated_messages() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = with_statuses(&sim, Layout::with_region("us"));
+    let former = stall_routing(&environment);
+    publish_statuses(&environment, "new");
+    let of_reader = environment.clone();
+    let (is_granted, next) = call(&sim, CLIENTS, async move {
+        let opened = Client::open(&of_reader, 1, connect_packet("early", true, 0, None)).await;
+        let (mut client, filters) = (opened.unwrap().0, [format!("gps/{REGION}/+/status")]);
+        let is_granted = client
+            .subscribe(&filters, QoS::AtLeastOnce, |_, _| {})
+            .await;
+        (
+            is_granted,
+            client.receive(of_reader.cluster.sim.now()).await,
+        )
+    });
+    assert!(!is_granted && matches!(next, Received::Lost), "{next:?}");
+    drop(former);
+    let last = last_statuses(&environment, connect(&environment, LIVE));
+    assert_eq!(last, [("new".into(), VANS)]);
     environment.cluster.end();
 }
 

@@ -334,7 +334,8 @@ impl ClientSubscriptions {
 /// Returns the shard map for the filters of `subscribe`, after [`catch_up`] in their shards.
 ///
 /// A region may get its own shard meanwhile. By the earlier map, the subscription would get an
-/// outdated retained message or none, and would miss the events that have replaced it.
+/// outdated retained message or none, and would miss the events that have replaced it. Returns
+/// `None` if this node is too late with that move.
 async fn caught_up_map(
     scope: &SessionScope<'_>,
     published: &mut PendingShards,
@@ -347,19 +348,38 @@ async fn caught_up_map(
         if !catch_up(scope, published, &reached(&map, filters())).await {
             return None;
         }
-        let is_ahead_of_map = |shard: ShardIndex| {
-            shards.get(shard).known_end() > Offset(0)
-                && reached(&map.with_stage(shard, MoveStage::Routed), filters()).contains(&shard)
-        };
-        let is_current = Arc::ptr_eq(&map, &shards.map()) && !map.unrouted().any(is_ahead_of_map);
-        let now = runtime::now();
-        if is_current || now > *deadline.get_or_insert(now + NEW_LEADER_TIMEOUT) {
+        let newest = shards.map();
+        let is_current = Arc::ptr_eq(&map, &newest);
+        if is_current && map.unrouted().next().is_none() {
             return Some(map);
         }
+        let mut ahead = shards_beyond(&map, &newest, subscribe);
+        ahead.retain(|shard| shards.get(*shard).known_end() > Offset(0));
+        if is_current && ahead.is_empty() {
+            return Some(map);
+        }
+        let now = runtime::now();
+        if now > *deadline.get_or_insert(now + NEW_LEADER_TIMEOUT) {
+            // That wait may last for hours, and the return of the shard disconnects the subscriber.
+            let waits_for_down_shard = |shard: &ShardIndex| {
+                (newest.sources(*shard).iter()).any(|source| shards.get(*source).is_down())
+            };
+            return ahead.iter().all(waits_for_down_shard).then_some(map);
+        }
         // The move waits for that.
-        drop(map);
+        drop((map, newest));
         runtime::sleep(RETRY_DELAY).await;
     }
+}
+
+/// The shards to which `map` does not route the topics of `subscribe`, but the `newest` one does,
+/// or will after its moves.
+fn shards_beyond(map: &ShardMap, newest: &ShardMap, subscribe: &Subscribe) -> BTreeSet<ShardIndex> {
+    let by = |map: &ShardMap| reached(map, subscribe.filters.iter().map(|wanted| &wanted.filter));
+    let is_next = |new: &ShardIndex| by(&newest.with_stage(*new, MoveStage::Routed)).contains(new);
+    let mut shards = &by(newest) - &by(map);
+    shards.extend(newest.unrouted().filter(is_next));
+    shards
 }
 
 /// Waits for the earlier publications in the `reached` shards. Returns false if this node has not
