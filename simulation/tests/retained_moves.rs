@@ -13,7 +13,7 @@ use meridian_simulation::layout::Layout;
 use meridian_simulation::sim::{CLIENTS, MS, SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
-use crate::support::failovers::{call, wait};
+use crate::support::failovers::{call, remove_region, wait};
 use crate::support::{WAIT_MAX, environment_with};
 
 /// Several times as many as a connection reads ahead.
@@ -214,6 +214,25 @@ fn a_node_that_is_late_with_a_move_grants_no_subscription_to_outdated_messages()
     drop(former);
     let last = last_statuses(&environment, connect(&environment, LIVE));
     assert_eq!(last, [("new".into(), VANS)]);
+    environment.cluster.end();
+}
+
+/// The move may wait for a publication that the closed shard has refused, and that one for the
+/// removal.
+#[test]
+fn a_node_that_is_late_with_a_move_does_not_hold_up_the_removal_of_another_shard() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let environment = with_statuses(&sim, Layout::with_region("eu"));
+    let former = stall_routing(&environment);
+    remove_region(&environment.cluster, 2, "eu").unwrap();
+    let node = environment.cluster.node(1).unwrap();
+    let stage = |region| node.shards.map().stage(region);
+    let is_closing = || stage("eu") == Some(MoveStage::Closing);
+    assert!(wait(&sim, WAIT_MAX, is_closing));
+    drop(former);
+    let is_done = || stage("eu").is_none() && stage(REGION) == Some(MoveStage::Routed);
+    assert!(wait(&sim, WAIT_MAX, is_done));
     environment.cluster.end();
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use meridian_base::runtime;
 use meridian_core::router::MoveStage;
 use meridian_shard::log;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use super::region_removal::follow_removals;
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
@@ -22,33 +22,48 @@ use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps this node's shards and its map as the meta group's map wants them, until `stop` is set.
-pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
-    let mut changed = local.groups.meta.changed();
-    while !*stop.borrow() {
-        changed.mark_unchanged();
+///
+/// Moves and removals go on side by side. Each waits for all redirected publications, and these may
+/// wait for a step of the other one.
+pub async fn run(local: Arc<RegionShards>, stop: watch::Receiver<bool>) {
+    // A shard is in the map before it runs.
+    let opening = Mutex::new(());
+    let shards = repeat(&local, stop.clone(), || async {
+        let turn = opening.lock().await;
         if let Err(error) = local.open_shards().await {
             tracing::error!(%error, "Could not start the shard of a region yet");
         }
+        drop(turn);
         follow_removals(&local).await;
-        let unrouted = local.unrouted();
-        // One after the other: a later one may come from an earlier one's shard.
-        if let Some(region) = unrouted.first()
-            && local.has_arrived(region)
-        {
-            route(&local, region).await;
-            continue;
+    });
+    let moves = repeat(&local, stop, || async {
+        loop {
+            drop(opening.lock().await);
+            // One after the other: a later one may come from an earlier one's shard.
+            match local.unrouted().first() {
+                Some(region) if local.has_arrived(region) => route(&local, region).await,
+                _ => return,
+            }
         }
-        let is_removing = local
-            .groups
-            .meta
-            .lock()
-            .regions()
-            .any(|region| region.removing);
-        let is_idle = unrouted.is_empty() && !is_removing;
-        let pause = if is_idle {
-            IDLE_POLL_INTERVAL
-        } else {
-            POLL_INTERVAL
+    });
+    tokio::join!(biased; shards, moves);
+}
+
+/// Runs `step` after each change of the meta group, and often while a region moves or is removed.
+async fn repeat<F: Future<Output = ()>>(
+    local: &RegionShards,
+    mut stop: watch::Receiver<bool>,
+    step: impl Fn() -> F,
+) {
+    let meta = &local.groups.meta;
+    let mut changed = meta.changed();
+    while !*stop.borrow() {
+        changed.mark_unchanged();
+        step().await;
+        let is_removing = meta.lock().regions().any(|region| region.removing);
+        let pause = match is_removing || !local.unrouted().is_empty() {
+            true => POLL_INTERVAL,
+            false => IDLE_POLL_INTERVAL,
         };
         tokio::select! {
             biased;

@@ -213,8 +213,9 @@ impl RegionShards {
     }
 
     async fn open_region(&self, region: &log::Region) -> Result<Option<IdleShard>, OpenGroupError> {
-        let next = self.groups.shards.map().with_region(region);
-        let Some(index) = next.named(&region.name) else {
+        // Another region may get its routing while the shard opens, so the map is read again.
+        let next = || self.groups.shards.map().with_region(region);
+        let Some(index) = next().named(&region.name) else {
             return Ok(None);
         };
         let is_founder = (region.founders.iter()).any(|node| node.id == self.groups.id.0);
@@ -230,7 +231,7 @@ impl RegionShards {
             )
             .await?;
         let opened = self.replicas.add(opened);
-        self.groups.shards.current_map.replace(next);
+        self.groups.shards.current_map.replace(next());
         let founders: BTreeMap<NodeId, String> = region
             .founders
             .iter()
