@@ -102,6 +102,12 @@ fn a_snapshot_disconnects_live_subscribers_of_a_replica_that_was_gained_after_th
     pass(Scenario::Homes, 20_827_000_365..20_827_000_366);
 }
 
+/// A member of a group leaves with messages, and returns as the first subscriber of another shard.
+#[test]
+fn returned_messages_reach_a_member_in_a_shard_that_had_no_subscriptions() {
+    pass(Scenario::Homes, 40_100_562..40_100_563);
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

@@ -264,6 +264,17 @@ impl<'a> Handover<'a> {
         }
     }
 
+    /// Adds the shards that have got their first subscription during a round, and have `items`.
+    /// Returns whether there are any, so that the round must be repeated. Going back to the start
+    /// of the subscription is not enough: a member also gets older messages that were returned.
+    fn add_homes_of(&mut self, items: &Items) -> bool {
+        let known = self.homes.len();
+        if !(items.by_home.keys()).all(|home| self.homes.contains_key(home)) {
+            self.add_homes(|home| items.by_home.contains_key(&home));
+        }
+        self.homes.len() > known
+    }
+
     /// Keeps a home busy until it can take the events of this shard, while the others go on.
     fn put_off(&mut self, home: ShardIndex) {
         let shards = self.shards;
@@ -416,6 +427,9 @@ impl<'a> Handover<'a> {
             runtime::sleep(Duration::from_millis(1)).await;
             return true;
         };
+        if self.add_homes_of(&items) {
+            return true;
+        }
         (self.next, self.reached) = (upto, self.reached.max(upto));
         let (bytes, topics) = (items.bytes, self.topics_of(&events));
         let keeps_up = (events.len() as u64) < TICK_EVENTS_MAX;
