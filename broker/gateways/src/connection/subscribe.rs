@@ -360,7 +360,7 @@ async fn caught_up_map(
         }
         let now = runtime::now();
         if now > *deadline.get_or_insert(now + NEW_LEADER_TIMEOUT) {
-            // That wait may last for hours, and the return of the shard disconnects the subscriber.
+            // A shard may be down for hours. Subscriptions to several regions must go on meanwhile.
             let waits_for_down_shard = |shard: &ShardIndex| {
                 (newest.sources(*shard).iter()).any(|source| shards.get(*source).is_down())
             };
