@@ -12,6 +12,7 @@ mod jobs;
 mod leaders;
 mod lost_home;
 mod moving_devices;
+mod new_homes;
 mod operators;
 mod order;
 mod outages;

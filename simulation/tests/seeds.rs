@@ -108,6 +108,12 @@ fn returned_messages_reach_a_member_in_a_shard_that_had_no_subscriptions() {
     pass(Scenario::Homes, 40_100_562..40_100_563);
 }
 
+/// The leader of a message's shard has no link to the home of the first member of a group.
+#[test]
+fn a_member_in_a_shard_that_had_no_subscriptions_gets_messages_that_were_passed_without_it() {
+    pass(Scenario::Homes, 50_100_129..50_100_130);
+}
+
 #[test]
 fn the_same_seed_is_the_same_run() {
     let seeds = [

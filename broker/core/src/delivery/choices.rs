@@ -72,6 +72,8 @@ pub(super) struct MemberChooser<'a> {
     pub(super) dispatch: &'a Dispatch,
     pub(super) source: &'a Shard,
     pub(super) homes: &'a BTreeMap<ShardIndex, Home>,
+    /// A later event may still need a choice for a member in a shard outside `homes`.
+    pub(super) homes_known_below: Offset,
 }
 
 impl MemberChooser<'_> {
@@ -92,10 +94,11 @@ impl MemberChooser<'_> {
         while moving.look(shards, subscriptions, source) {
             parts = self.new_choices(events, moving);
         }
-        let below = self.homes.values().map(|home| home.handed).min();
+        let handed = self.homes.values().map(|home| home.handed);
+        let below = handed.fold(self.homes_known_below, Offset::min);
         // A home that is down may lack events that are deleted.
         let first = source.state.lock().first_offset();
-        let below = below.map_or(0, |below| below.max(first).0);
+        let below = below.max(first).0;
         for part in parts.into_iter().filter(|it| !it.run.offsets.is_empty()) {
             let last = Offset(part.run.offsets[part.run.offsets.len() - 1]);
             part.run

@@ -68,6 +68,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 /// For so long after a new subscription, further ones are likely.
 const SUBSCRIBING_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two searches for shards that have got their first session.
+const HOMES_SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A new leader waits this long for excerpts before it divides a group among the members that it
 /// knows. All other subscribers wait with the group.
 const EXCERPTS_TIMEOUT_MS: i64 = 10_000;
@@ -108,6 +110,7 @@ async fn hand_over(
     known.mark_changed();
     while !*stop.borrow() && *leads.borrow_and_update() && !shard.is_removed() {
         handover.update_homes(&mut known);
+        handover.search_homes();
         handover.go_back_for_new_subscriptions(&known);
         let is_reported = handover.report_progress();
         // Read before the subscriptions are checked: one that is added later gets no events below
@@ -165,6 +168,10 @@ struct Handover<'a> {
     /// The end of the last gap. The events below it count as deleted, even if the log has them.
     skipped_to: Offset,
     homes: BTreeMap<ShardIndex, Home>,
+    /// No shard outside `homes` has a member of a group that is owed an event below this offset.
+    homes_known_below: Offset,
+    /// When that offset was last raised.
+    homes_searched: Instant,
     /// The homes that have a transfer in progress.
     busy: BTreeSet<ShardIndex>,
     /// Transfers in progress, one for each busy home.
@@ -196,6 +203,8 @@ impl<'a> Handover<'a> {
             reached: Offset(0),
             skipped_to: Offset(0),
             homes,
+            homes_known_below: Offset(0),
+            homes_searched: runtime::now(),
             busy: BTreeSet::new(),
             transfers: FuturesUnordered::new(),
             left: None,
@@ -235,6 +244,25 @@ impl<'a> Handover<'a> {
             let has_subscribed = revisions.get(home.at()).is_some_and(|it| *it > 0);
             has_subscribed || map.takes_sessions(home)
         });
+    }
+
+    /// Adds the shards that have got sessions, so that the choices stay until these shards have
+    /// confirmed their events. This node may learn of their subscriptions much later.
+    ///
+    /// A default shard points to a session before the session begins. So once its replica here
+    /// shows the confirmation of an event, it also shows the homes of all members at that event.
+    fn search_homes(&mut self) {
+        if !self.dispatch.subscriptions.any_shared()
+            || runtime::since(self.homes_searched) < HOMES_SEARCH_INTERVAL
+        {
+            return;
+        }
+        let (shards, map) = (self.shards, self.shards.map());
+        let defaults = map.defaults().filter_map(|default| shards.find(default));
+        let cursors = defaults.map(|default| default.state.lock().handed(&self.source.name));
+        self.homes_known_below = cursors.min().unwrap_or(Offset(0));
+        self.homes_searched = runtime::now();
+        self.add_homes(|home| shards.may_have_sessions(shards.get(home)));
     }
 
     /// Notes that a region has left. Each earlier shard with a replica here confirms that, also
@@ -346,6 +374,8 @@ impl<'a> Handover<'a> {
         match at {
             Some(_) if !self.shards.get(home).knows_sessions() => {
                 self.homes.remove(&home);
+                // If the shard has sessions, their events and choices must stay for its excerpt.
+                self.add_homes(|other| other == home);
                 true
             }
             Some(at) => {
@@ -410,6 +440,7 @@ impl<'a> Handover<'a> {
                 dispatch: self.dispatch,
                 source: shard,
                 homes: &self.homes,
+                homes_known_below: self.homes_known_below,
             };
             if !chooser.choose(&events, &mut self.moving, stop).await {
                 return false;
