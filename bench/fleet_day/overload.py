@@ -38,9 +38,12 @@ def run(timeline: Timeline, interval_s: int, factors: list[float],
                 failures.append(f"{span.name}: memory grew to {span.megabytes:,.0f} MB")
             if timeline.overloaded_nodes() == 0:
                 failures.append(f'{span.name}: no node says "overloaded"')
-    with timeline.phase("stored positions"):
+    with timeline.phase("stored positions") as remarks:
         timeline.load.order(f"interval {1000 * interval_s}")
         timeline.wait(STORED_S, is_normal)
+        if not is_normal(timeline.samples[-1]):
+            remarks.append("the devices still have a backlog, so the load is not normal yet: "
+                           "choose a lower --overload for this machine")
 
     def has_recovered(second: Span) -> bool:
         return has_caught_up(second) and timeline.overloaded_nodes() == 0
