@@ -84,5 +84,5 @@ pub use session::{
     StoredSession, event_topics, packet_id_of,
 };
 pub use shard::{ExcerptNews, PREFETCHED_MAX, PREFETCHED_MIN, ShardState, for_each_stored_device};
-pub use store::{MemoryStore, Reads, RowKeys, Rows, Writes};
+pub use store::{MemoryStore, RangesVisitor, Reads, RowKeys, Rows, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};

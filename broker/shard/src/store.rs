@@ -53,6 +53,9 @@ pub enum RowKeys {
     Range(Range<Vec<u8>>),
 }
 
+/// See [`Rows::scan_ranges`].
+pub type RangesVisitor<'a> = dyn FnMut(usize, &[u8], &[u8]) -> bool + 'a;
+
 /// Reads single rows and ranges of a state, for its history.
 pub trait Rows {
     /// The value of `key`.
@@ -64,6 +67,15 @@ pub trait Rows {
         is_reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     );
+
+    /// Calls `visit` with the place of each range, and with each of its rows until it returns
+    /// false. The ranges are in order and do not overlap, so a store can read them in one pass.
+    fn scan_ranges(&self, ranges: &[Range<Vec<u8>>], visit: &mut RangesVisitor<'_>) {
+        for (at, keys) in ranges.iter().enumerate() {
+            let mut visit = |key: &[u8], value: &[u8]| visit(at, key, value);
+            self.scan_range(&keys.start..&keys.end, false, &mut visit);
+        }
+    }
 
     /// Announces the next calls, so that rows of another node can come in one message.
     fn read_ahead(&self, _keys: &dyn Fn() -> Vec<RowKeys>) {}

@@ -4,6 +4,7 @@ mod any_order;
 mod archive;
 mod blocks;
 mod cases;
+mod closing;
 mod holds;
 mod travel;
 mod versions;
@@ -275,10 +276,31 @@ impl Fleet {
         (0..2).for_each(|at| self.close(at));
     }
 
-    fn close(&mut self, at: usize) {
-        let Some(rules) = self.shards[at].state.settings().history else {
-            return;
+    /// The next periods of each of these devices, by the rows of `history`.
+    fn closed(
+        &self,
+        history: &HistoryReader<'_>,
+        at: usize,
+        devices: &[&str],
+    ) -> Vec<Option<log::ClosedDevice>> {
+        let (rules, mut all) = (self.shards[at].state.settings().history, Vec::new());
+        let mut add = |closed| {
+            all.push(closed);
+            true
         };
+        history.close(
+            (history.0[at], devices),
+            &rules.unwrap(),
+            self.now_ms,
+            &mut add,
+        );
+        all
+    }
+
+    fn close(&mut self, at: usize) {
+        if self.shards[at].state.settings().history.is_none() {
+            return;
+        }
         loop {
             let state = &mut self.shards[at].state;
             let (due, _) = state.due_closings(("", usize::MAX), self.now_ms);
@@ -290,11 +312,10 @@ impl Fleet {
             let summed_periods: Vec<i64> = outdated.collect();
             let history = self.history();
             let own = history.0[at];
-            let close =
-                |(device, _): &(String, bool)| history.close((own, device), &rules, self.now_ms);
+            let names = Vec::from_iter(due.iter().map(|(device, _)| device.as_str()));
             let close = log::CloseFigures {
                 closings,
-                devices: due.iter().filter_map(close).collect(),
+                devices: Vec::from_iter(self.closed(&history, at, &names).into_iter().flatten()),
                 fences: summed_periods
                     .iter()
                     .flat_map(|starts| own.sum_fences(*starts))

@@ -297,6 +297,30 @@ impl StateReader {
         }
     }
 
+    /// Calls `visit` with the place of each range, and with each of its rows until it returns
+    /// false. The ranges must be in order, and must not overlap. One without rows costs little.
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    pub fn scan_ranges(
+        &self,
+        ranges: &[Range<Vec<u8>>],
+        mut visit: impl FnMut(usize, &[u8], &[u8]) -> bool,
+    ) {
+        let ReadsFrom::Engine(engine) = &self.0 else {
+            for (at, keys) in ranges.iter().enumerate() {
+                let mut visit = |key: &[u8], value: &[u8]| visit(at, key, value);
+                self.scan_range(&keys.start..&keys.end, false, &mut visit);
+            }
+            return;
+        };
+        let of_user = |keys: &Range<Vec<u8>>| user_key(&keys.start)..user_key(&keys.end);
+        let ranges = Vec::from_iter(ranges.iter().map(of_user));
+        let visit = |at: usize, key: &[u8], value: &[u8]| visit(at, &key[1..], value);
+        let scanned = (engine.inner).scan_current_ranges(&engine.group, &ranges, visit);
+        scanned.unwrap_or_else(|error| panic!("{error}"));
+    }
+
     /// Like [`StateReader::scan`], for the keys of [`StateWrites::attach`].
     ///
     /// # Panics

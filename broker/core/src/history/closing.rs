@@ -65,18 +65,16 @@ async fn close_devices(
             let devices_max = pace.next_step(shard, due.len().min(CLOSED_MAX)).await;
             let mut close = next_command(shard);
             let calculated = keeper.calculate((shard, needs_others), move |history, own| {
-                let mut bytes = 0;
-                while close.devices.len() < devices_max
-                    && bytes < COMMAND_BYTES_MAX
-                    && let Some((device, _)) = due.pop()
-                {
-                    let closed = history.close((own, &device), &rules, now_ms);
-                    // Only this device waits for the archive. The next search finds it again.
-                    let is_complete = history.take_failure().is_none();
-                    let closed = closed.filter(|_| is_complete);
+                let step = due.iter().rev().take(devices_max);
+                let step = Vec::from_iter(step.map(|(device, _)| device.as_str()));
+                let (mut bytes, mut left) = (0, due.len());
+                history.close((own, &step), &rules, now_ms, &mut |closed| {
                     bytes += closed.as_ref().map_or(0, |closed| closed.encoded_len());
                     close.devices.extend(closed);
-                }
+                    left -= 1;
+                    bytes < COMMAND_BYTES_MAX
+                });
+                due.truncate(left);
                 (close, due)
             });
             let close;

@@ -10,8 +10,8 @@ use meridian_proto::NodeId;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, UnsavedRows, long_work};
 use meridian_shard::facts::{DEVICES_BY_TENANT, SEVERITIES};
 use meridian_shard::{
-    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences, Reads,
-    Rows, ShardState, Writes, log, take_only_fences,
+    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences,
+    RangesVisitor, Reads, Rows, ShardState, Writes, log, take_only_fences,
 };
 use meridian_thread_safe::ThreadSafe;
 use parking_lot::Mutex;
@@ -426,6 +426,10 @@ impl Rows for StateSource<'_> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) {
         self.0.scan_range(keys, is_reverse, visit);
+    }
+
+    fn scan_ranges(&self, ranges: &[std::ops::Range<Vec<u8>>], visit: &mut RangesVisitor<'_>) {
+        self.0.scan_ranges(ranges, visit);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Calculates the figures of a device from its track and its alerts.
 //!
-//! `rows ─► **figures**, on the leader ─► log ─► events, rows of periods`. A period is calculated
-//! as a whole, also when it is corrected, so its figures do not depend on the order of arrival.
+//! `closing ─► **figures** ─► log ─► events, rows of periods`. A period is calculated as a whole,
+//! also when it is corrected, so its figures do not depend on the order of arrival.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,22 +13,12 @@ use meridian_proto::v1;
 use super::boxes::part_extents;
 use super::corrections::{cause_of, is_by_fence_change};
 use super::driven::{Driven, overlap_ms};
-use super::keys::{DAY_MS, HOUR_MS};
+use super::keys::DAY_MS;
 use super::periods::{SHORTEST_PERIOD_MS, revised, seconds, voided};
 use super::point::{PointRole, TrackPoint};
-use super::reader::{HistoryReader, ShardRows, TrackReader};
+use super::reader::{ShardRows, TrackReader};
 use super::track::{self, STEP_MS_MAX};
 use crate::log;
-
-/// One command closes at most this time of a device.
-const CLOSED_MS_MAX: i64 = DAY_MS;
-
-/// The end of the last period that may be closed at `now_ms`, the clock of the log.
-#[must_use]
-pub fn closable_ms(rules: &log::HistoryRules, now_ms: i64) -> i64 {
-    let final_ms = now_ms - rules.final_after_ms;
-    final_ms - final_ms.rem_euclid(rules.period_ms)
-}
 
 /// A visit of a fence. Without an exit, it ends at the greatest time.
 struct FenceVisit {
@@ -36,27 +26,29 @@ struct FenceVisit {
     times: Range<i64>,
 }
 
-impl<'a> HistoryReader<'a> {
-    /// Closes the next periods of a device of the shard `own`; `None` if none is due.
-    #[must_use]
-    pub fn close(
+/// A device with periods to close.
+pub(super) struct OpenDevice<'a> {
+    pub(super) record: DeviceRecord,
+    /// See [`log::DeviceTrack::reopenings`].
+    pub(super) reopenings: u64,
+    /// The periods, which begin at a full hour.
+    pub(super) times: Range<i64>,
+    pub(super) past: TrackReader<'a>,
+}
+
+impl OpenDevice<'_> {
+    /// Calculates the periods. The device is in the shard `own`.
+    pub(super) fn close(
         &self,
-        (own, device): (ShardRows<'a>, &'a str),
+        own: ShardRows<'_>,
         rules: &log::HistoryRules,
         now_ms: i64,
     ) -> Option<log::ClosedDevice> {
-        let (_, record) = own.device(device)?;
-        let track = track::from_notes(&record.notes);
-        let until_ms = closable_ms(rules, now_ms);
-        let from_ms = track.open_from_ms.filter(|from_ms| *from_ms < until_ms)?;
-        // From a full hour, in case its periods had another length before.
-        let first_ms = from_ms.max(0) / HOUR_MS * HOUR_MS;
-        let times = first_ms..until_ms.min(first_ms + CLOSED_MS_MAX);
-        let history = self.with_rows_of(&track, own.name);
-        let past = history.of_device(device);
-        let points = accepted_around(&past, &record, &times);
+        let (record, times, past) = (&self.record, &self.times, &self.past);
+        let (history, device) = (&past.history, past.device);
+        let points = accepted_around(past, record, times);
         let alerts = past.alerts_since(times.start, i64::MAX);
-        let visits = visits_of(&alerts, &record);
+        let visits = visits_of(&alerts, record);
         // A recording from long ago does not stand still until today.
         let is_over = |heard_ms: i64, at_ms: i64| match now_ms - heard_ms <= rules.keep_ms {
             true => false,
@@ -98,7 +90,7 @@ impl<'a> HistoryReader<'a> {
         };
         Some(log::ClosedDevice {
             device: device.to_owned(),
-            reopenings: track.reopenings,
+            reopenings: self.reopenings,
             periods,
             open_from_ms,
             last_ms: record.last.ts_ms,
@@ -120,7 +112,9 @@ fn accepted_around(
             0,
         )];
     }
-    let mut points = Vec::from_iter(past.last_accepted(times.start - 1));
+    // The rows of that hour are loaded, and it mostly has the point.
+    let before = past.last_accepted_in_hour(times.start - 1);
+    let mut points = Vec::from_iter(before.or_else(|| past.last_accepted(times.start - 1)));
     let mut is_complete = false;
     let mut take = |hour: Vec<TrackPoint>| {
         for point in hour.into_iter().filter(|point| point.role.is_accepted()) {

@@ -15,7 +15,7 @@
 //! | `e`, device | nothing: its rows in the chunk are erased |
 //! | `d`, device, kind, rest of a key | nothing: this row of the chunk is deleted |
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use meridian_proto::v1;
 
@@ -138,6 +138,16 @@ pub(super) fn of_hour(kind: u8, device: &str, hour: i64) -> Vec<u8> {
     key
 }
 
+/// The keys of the blocks in some hours of one day.
+pub(super) fn of_hours(kind: u8, device: &str, hours: &RangeInclusive<i64>) -> Range<Vec<u8>> {
+    of_hour(kind, device, *hours.start())..behind(&of_hour(kind, device, *hours.end()))
+}
+
+/// The part of `hours` that lies in a day.
+pub(super) fn hours_in(day: i64, hours: &RangeInclusive<i64>) -> RangeInclusive<i64> {
+    *hours.start().max(&(day * 24))..=*hours.end().min(&(day * 24 + 23))
+}
+
 pub(super) fn of_block(kind: u8, device: &str, hour: i64, number: u64) -> Vec<u8> {
     [&of_hour(kind, device, hour)[..], &number.to_be_bytes()].concat()
 }
@@ -172,6 +182,18 @@ pub(super) fn behind(prefix: &[u8]) -> Vec<u8> {
     while key.pop_if(|last| *last == u8::MAX).is_some() {}
     *key.last_mut().expect("keys begin with a letter") += 1;
     key
+}
+
+/// The keys that begin with `prefix`.
+pub(super) fn below(prefix: Vec<u8>) -> Range<Vec<u8>> {
+    let end = behind(&prefix);
+    prefix..end
+}
+
+/// The range that has no other key than `key`.
+pub(super) fn only(key: Vec<u8>) -> Range<Vec<u8>> {
+    let end = [&key[..], &[0]].concat();
+    key..end
 }
 
 /// The place of an event in the order of the history: by its time, and then as it was logged.

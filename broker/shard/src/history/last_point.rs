@@ -15,11 +15,17 @@ impl TrackReader<'_> {
     pub fn last_accepted(&self, until_ms: i64) -> Option<TrackPoint> {
         let until_ms = until_ms.min(self.last_ms().unwrap_or(i64::MAX));
         let (day, all) = (day_of(until_ms), Vec::from_iter(0..self.history.0.len()));
-        self.last_of_day((day, &all), until_ms).or_else(|| {
+        self.last_since((day * 24, &all), until_ms).or_else(|| {
             let until_ms = until_ms.min(self.heard_before(day * DAY_MS));
             let mut days = self.days(ALL_POINTS, &(0..=until_ms), true).into_iter();
-            days.find_map(|(day, shards)| self.last_of_day((day, &shards), until_ms))
+            days.find_map(|(day, shards)| self.last_since((day * 24, &shards), until_ms))
         })
+    }
+
+    /// The same, if that point is in the hour of `until_ms`.
+    pub(super) fn last_accepted_in_hour(&self, until_ms: i64) -> Option<TrackPoint> {
+        let all = Vec::from_iter(0..self.history.0.len());
+        self.last_since((hour_of(until_ms), &all), until_ms)
     }
 
     /// The latest time before a full hour at which the device may have an accepted point. The
@@ -31,8 +37,9 @@ impl TrackReader<'_> {
         heard_ms.unwrap_or(starts_ms).min(starts_ms - 1)
     }
 
-    fn last_of_day(&self, (day, shards): (i64, &[usize]), until_ms: i64) -> Option<TrackPoint> {
-        let (first, mut last) = (day * 24, hour_of(until_ms).min(day * 24 + 23));
+    /// The last accepted point from the hour `first` on, and in its day.
+    fn last_since(&self, (first, shards): (i64, &[usize]), until_ms: i64) -> Option<TrackPoint> {
+        let mut last = hour_of(until_ms).min(first - first % 24 + 23);
         while first <= last {
             let (hour, blocks) = self.last_hour(shards, (first, last))?;
             if let Some(point) = self.last_of_hour(hour, &blocks, until_ms) {
@@ -43,7 +50,7 @@ impl TrackReader<'_> {
         None
     }
 
-    /// The last hour with points from the first hour of a day up to another one, and its blocks.
+    /// The last hour with points among some hours of one day, and its blocks.
     fn last_hour(
         &self,
         shards: &[usize],
@@ -54,11 +61,10 @@ impl TrackReader<'_> {
         let mut blocks = Vec::new();
         for kind in ALL_POINTS.iter().rev() {
             for at in shards {
-                let from = keys::of_hour(*kind, self.device, found.unwrap_or(first));
-                let to = keys::behind(&keys::of_hour(*kind, self.device, last));
+                let keys = keys::of_hours(*kind, self.device, &(found.unwrap_or(first)..=last));
                 let rows = self.history.0[*at].rows;
-                rows.scan_range(&from..&to, true, &mut |key, value| {
-                    let hour = Some(first + i64::from(key[from.len() - 1]));
+                rows.scan_range(&keys.start..&keys.end, true, &mut |key, value| {
+                    let hour = Some(first - first % 24 + i64::from(key[keys.start.len() - 1]));
                     if hour > found {
                         found = hour;
                         blocks.clear();

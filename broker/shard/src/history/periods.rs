@@ -262,8 +262,7 @@ impl HistoryReader<'_> {
 
 /// The keys that begin with `prefix`.
 fn below(prefix: Vec<u8>) -> RowKeys {
-    let end = keys::behind(&prefix);
-    RowKeys::Range(prefix..end)
+    RowKeys::Range(keys::below(prefix))
 }
 
 pub(super) fn seconds(duration_ms: i64) -> i64 {

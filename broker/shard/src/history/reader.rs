@@ -97,9 +97,18 @@ impl<'a> HistoryReader<'a> {
     /// The history of the device with this key.
     #[must_use]
     pub fn of_device(&self, device: &'a str) -> TrackReader<'a> {
+        self.of_records(device, &|shard| Some(shard.device(device)?.1))
+    }
+
+    /// The same, with the state of the device that `record_in` finds in each shard.
+    pub(super) fn of_records(
+        &self,
+        device: &'a str,
+        record_in: &dyn Fn(&ShardRows<'_>) -> Option<DeviceRecord>,
+    ) -> TrackReader<'a> {
         // Read before the rows: a point that leaves an open block meanwhile is in a row by then.
         let states = self.0.iter().enumerate().filter_map(|(at, shard)| {
-            let (_, record) = shard.device(device)?;
+            let record = record_in(shard)?;
             Some(StoredTrack {
                 track: track::from_notes(&record.notes),
                 rank: (record.moves, at),
@@ -373,7 +382,7 @@ impl TrackReader<'_> {
     ) {
         let hours = hour_of(*times.start())..=hour_of(*times.end());
         for (day, shards) in self.days(kinds, &times, is_reverse) {
-            let of_day = *hours.start().max(&(day * 24))..=*hours.end().min(&(day * 24 + 23));
+            let of_day = keys::hours_in(day, &hours);
             let mut blocks = self.blocks(kinds, &shards, &of_day);
             for hour in self.open_hours(kinds).filter(|hour| of_day.contains(hour)) {
                 blocks.entry(hour).or_default();
@@ -439,13 +448,12 @@ impl TrackReader<'_> {
         let mut blocks: BTreeMap<i64, Vec<_>> = BTreeMap::new();
         let midnight = hours.start() - hours.start() % 24;
         for kind in kinds {
-            let from = keys::of_hour(*kind, self.device, *hours.start());
-            let to = keys::behind(&keys::of_hour(*kind, self.device, *hours.end()));
+            let Range { start, end } = keys::of_hours(*kind, self.device, hours);
             for at in shards {
                 self.history.0[*at]
                     .rows
-                    .scan_range(&from..&to, false, &mut |key, value| {
-                        let hour = midnight + i64::from(key[from.len() - 1]);
+                    .scan_range(&start..&end, false, &mut |key, value| {
+                        let hour = midnight + i64::from(key[start.len() - 1]);
                         blocks.entry(hour).or_default().push((*at, value.to_vec()));
                         true
                     });

@@ -260,3 +260,29 @@ fn a_device_that_is_erased_during_an_upload_does_not_return_in_either_order() {
         assert_eq!(old.points("truck-0").unwrap().len(), 60);
     }
 }
+
+#[test]
+fn figures_come_from_the_archive_and_only_their_own_device_waits_for_it() {
+    let mut archived = Archived::new(2, 0);
+    let fleet = &mut archived.fleet;
+    fleet.send("truck-0", &drive(30..40));
+    fleet.repair_once();
+    let minute = (fleet.now_ms - START_MS) / 60_000;
+    let present = drive(0..20).into_iter().map(|fix| Fix {
+        ts_ms: fix.ts_ms + 60_000 * (minute - 120),
+        ..fix
+    });
+    fleet.send("van", &Vec::from_iter(present));
+    let devices = ["truck-0", "van"];
+    let expected = fleet.closed(&fleet.history(), 0, &devices);
+    assert!((expected.iter()).all(|closed| !closed.as_ref().unwrap().periods.is_empty()));
+    let change = archived.upload(DAY);
+    assert_eq!(archived.change(change), Reply::Done);
+    let closed = |archived: &Archived| {
+        let closed = archived.read(|history| archived.fleet.closed(history, 0, &devices));
+        closed.unwrap()
+    };
+    assert_eq!(closed(&archived), expected);
+    archived.bucket.objects.clear();
+    assert_eq!(closed(&archived), [None, expected[1].clone()]);
+}

@@ -8,7 +8,7 @@ use meridian_shard::history::{
 };
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self, event};
-use meridian_shard::{MemoryStore, Reply, Rows};
+use meridian_shard::{MemoryStore, RangesVisitor, Reply, Rows};
 use prost::Message as _;
 
 use super::Fleet;
@@ -339,7 +339,7 @@ fn events_from_before_the_history_are_taken_over() {
 }
 
 /// Counts how often a store is asked.
-struct CountedRows<'a>(&'a MemoryStore, Cell<usize>);
+pub(super) struct CountedRows<'a>(pub(super) &'a MemoryStore, pub(super) Cell<usize>);
 
 impl Rows for CountedRows<'_> {
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
@@ -355,6 +355,11 @@ impl Rows for CountedRows<'_> {
     ) {
         self.1.update(|count| count + 1);
         self.0.scan_range(keys, is_reverse, visit);
+    }
+
+    fn scan_ranges(&self, ranges: &[std::ops::Range<Vec<u8>>], visit: &mut RangesVisitor<'_>) {
+        self.1.update(|count| count + 1);
+        self.0.scan_ranges(ranges, visit);
     }
 }
 

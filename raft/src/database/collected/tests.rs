@@ -126,6 +126,26 @@ impl Model {
         }
         let read = read.iter().map(|(key, value)| (key, value));
         assert!(read.eq(expected.into_iter().take(max)));
+        self.check_ranges(storage, max);
+    }
+
+    /// Reads at most `max` rows of each range. Some ranges touch, and others have rows between.
+    fn check_ranges(&mut self, storage: &Storage, max: usize) {
+        let (mut ranges, mut end) = (Vec::new(), 0);
+        while end < 12 {
+            let start = end + self.below(3) as u8;
+            end = start + 1 + self.below(4) as u8;
+            ranges.push(vec![start]..vec![end]);
+        }
+        let mut read = vec![Vec::new(); ranges.len()];
+        storage.reader("g").scan_ranges(&ranges, |at, key, value| {
+            read[at].push((key.to_vec(), value.to_vec()));
+            read[at].len() < max
+        });
+        for (keys, read) in ranges.into_iter().zip(read) {
+            let read = read.iter().map(|(key, value)| (key, value));
+            assert!(read.eq(self.rows.range(keys).take(max)));
+        }
     }
 
     /// Snapshots, backups and fingerprints get these rows.

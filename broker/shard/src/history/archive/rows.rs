@@ -1,7 +1,7 @@
 //! Shows the archived rows of a shard as if its state still had them.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::ChunkSource;
 use crate::history::keys::{self, TrackKey};
 use crate::history::reader::HistoryReader;
 use crate::log;
-use crate::store::Rows;
+use crate::store::{RangesVisitor, Rows};
 
 /// The rows of a state over those of its archive. A range of positions or checkpoints must lie
 /// within one device and day.
@@ -103,6 +103,35 @@ impl Rows for ArchivedRows<'_> {
             true => rows.iter().rev().all(|(key, value)| visit(key, value)),
             false => rows.iter().all(|(key, value)| visit(key, value)),
         };
+    }
+
+    fn scan_ranges(&self, ranges: &[Range<Vec<u8>>], visit: &mut RangesVisitor<'_>) {
+        let tracks = ranges.iter().filter_map(|keys| TrackKey::read(&keys.start));
+        let index = BTreeSet::from_iter(tracks.map(|track| track.of_device(keys::ARCHIVED)));
+        let index = Vec::from_iter(index.into_iter().map(keys::only));
+        let is_any_archived = || {
+            let mut is_found = false;
+            self.local.scan_ranges(&index, &mut |_, _, _| {
+                is_found = true;
+                false
+            });
+            is_found
+        };
+        let mut has_rows = vec![false; ranges.len()];
+        if !is_any_archived() {
+            self.local.scan_ranges(ranges, &mut |at, key, value| {
+                has_rows[at] = true;
+                visit(at, key, value)
+            });
+            // As in `scan_range`, rows may have moved since the first look.
+            if !is_any_archived() {
+                return;
+            }
+        }
+        for (at, keys) in ranges.iter().enumerate().filter(|(at, _)| !has_rows[*at]) {
+            let mut visit = |key: &[u8], value: &[u8]| visit(at, key, value);
+            self.scan_range(&keys.start..&keys.end, false, &mut visit);
+        }
     }
 
     fn take_failure(&self) -> Option<String> {
