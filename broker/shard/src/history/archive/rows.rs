@@ -123,7 +123,7 @@ impl Rows for ArchivedRows<'_> {
                 has_rows[at] = true;
                 visit(at, key, value)
             });
-            // As in `scan_range`, rows may have moved since the first look.
+            // Rows may have moved since the first look.
             if !is_any_archived() {
                 return;
             }
