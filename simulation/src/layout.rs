@@ -171,6 +171,16 @@ impl Layout {
         self
     }
 
+    /// Sets `sharding.client_region` on all nodes.
+    ///
+    /// # Panics
+    /// If `pattern` is no regular expression.
+    #[must_use]
+    pub fn with_client_region(mut self, pattern: &str) -> Self {
+        self.sharding.client_region = Some(regex::Regex::new(pattern).expect("a pattern"));
+        self
+    }
+
     /// Lets a test add these regions.
     #[must_use]
     pub fn with_new_regions(mut self, regions: &[&'static str]) -> Self {

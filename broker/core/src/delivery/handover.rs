@@ -39,8 +39,8 @@ use tokio::sync::watch;
 use super::choices::{self, MemberChooser};
 use super::dispatch::Dispatch;
 use super::homes::{
-    EXCERPT_POLL_INTERVAL, Home, RETRY_DELAY, awaits_excerpts, has_sessions, known_position,
-    transfer, wait_for_excerpt, wait_for_sources,
+    EXCERPT_POLL_INTERVAL, Home, RETRY_DELAY, all_opened_below, awaits_excerpts, has_sessions,
+    known_position, transfer, wait_for_excerpt, wait_for_sources,
 };
 use super::items::{LoggedMessage, RefPolicy};
 use super::missed_events;
@@ -248,19 +248,16 @@ impl<'a> Handover<'a> {
 
     /// Adds the shards that have got sessions, so that the choices stay until these shards have
     /// confirmed their events. This node may learn of their subscriptions much later.
-    ///
-    /// A default shard points to a session before the session begins. So once its replica here
-    /// shows the confirmation of an event, it also shows the homes of all members at that event.
     fn search_homes(&mut self) {
         if !self.dispatch.subscriptions.any_shared()
             || runtime::since(self.homes_searched) < HOMES_SEARCH_INTERVAL
         {
             return;
         }
-        let (shards, map) = (self.shards, self.shards.map());
-        let defaults = map.defaults().filter_map(|default| shards.find(default));
-        let cursors = defaults.map(|default| default.state.lock().handed(&self.source.name));
-        self.homes_known_below = cursors.min().unwrap_or(Offset(0));
+        let (shards, homes) = (self.shards, self.homes.keys().copied());
+        if let Some(below) = all_opened_below(shards, self.source, homes) {
+            self.homes_known_below = below;
+        }
         self.homes_searched = runtime::now();
         self.add_homes(|home| shards.may_have_sessions(shards.get(home)));
     }

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::offline_queue::QueueAdmission;
 use super::parts::EnqueuePart;
+use crate::router::ShardIndex;
 use crate::session::Subscriptions;
 use crate::shards::{Shard, Shards};
 
@@ -88,6 +89,30 @@ fn position_of(source: &Shard, home: &Shard) -> Home {
 pub(super) fn known_position(source: &Shard, home: &Shard) -> Option<Home> {
     home.knows_subscribers_of(source.index)
         .then(|| position_of(source, home))
+}
+
+/// The offset of `source` below which this node has opened the home of each subscriber. `None` if a
+/// replica here names a shard that this node has not opened yet.
+///
+/// Before a session begins in another shard, its default shard points to it, or the former home of
+/// its region seals that region. So a replica here that shows the confirmation of an event also
+/// names the shards that its clients had gone to by then.
+pub(super) fn all_opened_below(
+    shards: &Shards,
+    source: &Shard,
+    homes: impl Iterator<Item = ShardIndex>,
+) -> Option<Offset> {
+    let (map, mut cursors, mut named) = (shards.map(), Vec::new(), Vec::new());
+    let stored = homes.filter(|home| shards.get(*home).has_replica());
+    let homes = map.defaults().chain(stored);
+    for home in homes.filter_map(|home| shards.find(home)) {
+        let state = home.state.lock();
+        cursors.push(state.handed(&source.name));
+        named.extend(state.last_seal().map(|seal| seal.region.clone()));
+        named.extend(state.pointed_homes().map(str::to_owned));
+    }
+    let is_known = |name: &String| shards.named(name).is_some() || map.has_removed(name);
+    (cursors.into_iter().min()).filter(|_| named.iter().all(is_known))
 }
 
 /// Whether a home that is not down may have members of groups that this node does not know yet.

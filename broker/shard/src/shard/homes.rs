@@ -56,6 +56,12 @@ impl ShardState {
             .map(|(_, pointer)| pointer)
     }
 
+    /// The names of the shards to which pointers lead.
+    pub fn pointed_homes(&self) -> impl Iterator<Item = &str> {
+        let used = self.pointers.counts.iter().filter(|(_, count)| **count > 0);
+        used.map(|(home, _)| home.as_str())
+    }
+
     /// Whether a pointer leads to the shard `home`.
     #[must_use]
     pub fn points_to(&self, home: &str) -> bool {
