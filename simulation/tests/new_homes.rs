@@ -123,13 +123,15 @@ fn assert_member_in_new_shard_gets_all(layout: Layout, region: &'static str) {
     let numbers = call(&sim, CLIENTS, async move {
         let (environment, cluster) = (&environment, &environment.cluster);
         let _others = other_groups(environment, late, &topic).await;
-        // A move waits for each reachable node to open the shard, and the cursors must go on.
+        // Without the cut, the move would wait until the late node has opened the shard.
         cluster.network.cut(meta_leader, late);
+        // The late node must still see the homes confirm its events.
         let third = cluster.others(late).find(|id| *id != meta_leader).unwrap();
         pass_shards(cluster, meta_leader, third);
         let [node, late_node] = [MEMBER_NODE, late].map(|id| cluster.node(id).unwrap());
         let (asked, sim) = (Arc::clone(&node), &cluster.sim);
-        let adding = async move { drop(asked.cluster.regions.add_region(region).await) };
+        let adding =
+            async move { assert!(asked.cluster.regions.add_region(region).await.unwrap()) };
         sim.spawn(MEMBER_NODE, Box::pin(adding));
         while node.shards.map().stage(region) != Some(MoveStage::Routed) {
             sim.sleep(100 * MS).await;
