@@ -2,16 +2,16 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use meridian_geo_engine::Fix;
-use meridian_shard::Reply;
 use meridian_shard::history::{
     ArchiveWork, ArchivedRows, ChunkSource, DAY_MS, HistoryReader, RepairOutcome, ShardRows,
     TrackPoint,
 };
 use meridian_shard::log::command::Body;
-use meridian_shard::{FencesByTime, log};
+use meridian_shard::{FencesByTime, MemoryStore, Reply, Rows, log};
 use prost::Message as _;
 
 use super::cases::{START_MS, drive, fence, visits_of};
@@ -180,6 +180,76 @@ fn tracks_leave_the_state_in_several_commands_and_are_read_as_before() {
     );
     old.bucket.objects.clear();
     assert!(old.points("truck-1").unwrap_err().ends_with("is missing"));
+}
+
+/// A state whose tracks leave for the archive after a number of reads.
+struct LeavingRows<'a> {
+    before: &'a MemoryStore,
+    after: &'a MemoryStore,
+    reads_left: Cell<usize>,
+}
+
+impl LeavingRows<'_> {
+    fn store(&self) -> &MemoryStore {
+        let left = self.reads_left.get();
+        self.reads_left.set(left.saturating_sub(1));
+        if left > 0 { self.before } else { self.after }
+    }
+}
+
+impl Rows for LeavingRows<'_> {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.store().get(key)
+    }
+
+    fn scan_range(
+        &self,
+        keys: Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        self.store().scan_range(keys, is_reverse, visit);
+    }
+}
+
+#[test]
+fn rows_that_leave_for_the_archive_at_any_moment_of_a_read_are_read_once() {
+    let mut old = Archived::new(3, 1);
+    let before = &old.fleet.shards[0].store.clone();
+    old.archive();
+    let after = &old.fleet.shards[0].store;
+    let moved = old.bucket.objects.values().flat_map(|chunk| &chunk.rows);
+    let mut expected = Vec::from_iter(moved.map(|row| (row.key.to_vec(), row.value().to_vec())));
+    expected.sort();
+    assert!(expected.len() >= 3 && expected.iter().all(|(key, _)| after.get(key).is_none()));
+    let only = |(key, _): &(Vec<u8>, _)| key.clone()..[&key[..], &[0]].concat();
+    let ranges = Vec::from_iter(expected.iter().map(only));
+    for is_one_pass in [true, false] {
+        for reads in 0..=3 * ranges.len() {
+            let local = LeavingRows {
+                before,
+                after,
+                reads_left: Cell::new(reads),
+            };
+            let (rows, mut found) = (ArchivedRows::new(&local, &old.bucket), Vec::new());
+            let mut note = |key: &[u8], value: &[u8]| {
+                found.push((key.to_vec(), value.to_vec()));
+                true
+            };
+            if is_one_pass {
+                rows.scan_ranges(&ranges, &mut |_, key, value| note(key, value));
+            } else {
+                for keys in &ranges {
+                    rows.scan_range(&keys.start..&keys.end, false, &mut note);
+                }
+            }
+            found.sort();
+            assert!(
+                found == expected,
+                "after {reads} reads, one pass: {is_one_pass}"
+            );
+        }
+    }
 }
 
 #[test]
