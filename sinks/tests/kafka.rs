@@ -396,9 +396,11 @@ async fn protobuf_values_read_back() {
 async fn a_cluster_that_is_not_there_yet_is_waited_for() {
     let mut kafka = tokio::task::block_in_place(Kafka::prepare);
     let logs = Logs::of([("s", 120)]);
-    let mut options = options(&kafka, "late");
-    options.timeout = Duration::from_secs(2);
-    let pipeline = Pipeline::start("lake", sink(options), logs, quick());
+    let options = options(&kafka, "late");
+    // A server that has just started is slow, and a write that times out would repeat records.
+    let mut settings = quick();
+    settings.write_timeout = 3 * options.timeout;
+    let pipeline = Pipeline::start("lake", sink(options), logs, settings);
     until(|| pipeline.status().state == SinkState::Retrying).await;
     assert!(pipeline.status().last_error.is_some());
     tokio::task::block_in_place(|| kafka.run());
