@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -101,8 +102,8 @@ async fn link(
 }
 
 async fn pump(
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
     mut open: watch::Receiver<bool>,
     passed: &AtomicU64,
 ) -> io::Result<()> {
@@ -110,13 +111,23 @@ async fn pump(
     let mut chunk = vec![0; CHUNK];
     loop {
         let read = from.read(&mut chunk).await?;
-        // The end of a stream, too, is forwarded only while the relay is open.
-        open.wait_for(|open| *open).await.map_err(closed)?;
         if read == 0 {
+            // The end of a stream, too, is forwarded only while the relay is open.
+            open.wait_for(|open| *open).await.map_err(closed)?;
             return to.shutdown().await;
         }
-        to.write_all(&chunk[..read]).await?;
-        passed.fetch_add(read as u64, Ordering::Relaxed);
+        let mut rest = &chunk[..read];
+        while !rest.is_empty() {
+            to.writable().await?;
+            // A cut waits for this lock, so no write is under way when the cut has returned.
+            let _stays_open = open.wait_for(|open| *open).await.map_err(closed)?;
+            let written = match to.try_write(rest) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+                written => written?,
+            };
+            passed.fetch_add(written as u64, Ordering::Relaxed);
+            rest = &rest[written..];
+        }
     }
 }
 
@@ -158,6 +169,27 @@ mod tests {
         let (mut second, _) = server.accept().await.expect("a link");
         second.read_exact(&mut four).await.expect("a link");
         assert_eq!(&four, b"late");
+    }
+
+    #[tokio::test]
+    async fn a_cut_also_stops_a_write_that_waits_for_a_slow_reader() {
+        let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let relay = Relay::start(server.local_addr().expect("an address"));
+        let relay = relay.await.expect("a relay");
+        let mut client = TcpStream::connect(relay.address).await.expect("a link");
+        let (mut server_side, _) = server.accept().await.expect("a link");
+        let mut chunk = vec![0; CHUNK];
+        while let Ok(written) = tokio::time::timeout(QUIET, client.write(&chunk)).await {
+            written.expect("a link");
+        }
+
+        relay.cut(true);
+        let (before, mut received) = (relay.passed(), 0);
+        while let Ok(read) = tokio::time::timeout(QUIET, server_side.read(&mut chunk)).await {
+            received += read.expect("a link") as u64;
+        }
+        assert_eq!(relay.passed(), before);
+        assert!((1..=before).contains(&received), "{received} of {before}");
     }
 
     #[tokio::test]
