@@ -8,9 +8,11 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::random::spread_size;
 
-/// RocksDB writes its tables at a twentieth of this rate, and speeds up while that is too slow. At
-/// full speed, each flush would take the disk and a core from the log, on all replicas at once.
-const TABLE_BYTES_PER_S_MAX: i64 = 400 << 20;
+/// RocksDB writes its tables at this rate, and speeds up while that is too slow. At full speed,
+/// each flush would take the disk and a core from the log, on all replicas at once.
+pub(super) const TABLE_BYTES_PER_S_MIN: u64 = 20 << 20;
+/// RocksDB takes a twentieth of this rate as its lowest one.
+const TABLE_BYTES_PER_S_MAX: i64 = 20 * TABLE_BYTES_PER_S_MIN.cast_signed();
 /// Time between two such writes. The rate changes by 5 % after each hundred of them.
 const TABLE_WRITE_INTERVAL_US: i64 = 4000;
 const TABLE_WRITE_BYTES: u64 = 256 << 10;

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::database::column_families::TABLE_BYTES_PER_S_MIN;
 use crate::database::lost_directory::OpenDirectory;
 use crate::database::{Database, Family};
 
@@ -25,6 +26,10 @@ use crate::database::{Database, Family};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval of the measurements while a write waits for space.
 const WAITING_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Time between the two measurements that show how fast a tight disk fills.
+const FILLING_INTERVAL: Duration = Duration::from_millis(250);
+/// Time that a flush of the tables may need beside that for their bytes.
+const FLUSH_MARGIN_MS: u64 = 2000;
 
 /// How much disk space there is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -273,15 +278,32 @@ impl Space {
     /// Waits until the store may write new tables. Blocks, so it must not be called from async
     /// code.
     pub(crate) fn wait_until_tables_fit(&self) -> Result<(), NoRoom> {
-        // Memory tables count as used space already, so they have room whenever there is any.
-        self.wait_for_room(0)?;
-        while self.notice_loss() {
+        loop {
+            // Memory tables count as used space already, so they have room whenever there is any.
+            self.wait_for_room(0)?;
+            if !self.fills_during_flush() && !self.notice_loss() {
+                return Ok(());
+            }
             if self.shared.closing.load(Ordering::Acquire) {
                 return Err(NoRoom);
             }
             std::thread::sleep(WAITING_POLL_INTERVAL);
         }
-        Ok(())
+    }
+
+    /// Whether the disk fills so fast that it would be full before the end of a flush. A low disk
+    /// makes the groups flush, so another program that fills it would otherwise end the process.
+    fn fills_during_flush(&self) -> bool {
+        let before = self.measure_free();
+        if !self.is_tight() {
+            return false;
+        }
+        std::thread::sleep(FILLING_INTERVAL);
+        let free = self.measure_free();
+        let used_per_ms = before.saturating_sub(free) / FILLING_INTERVAL.as_millis() as u64;
+        let unwritten = self.shared.unwritten.load(Ordering::Relaxed);
+        let flush_ms = FLUSH_MARGIN_MS + unwritten / (TABLE_BYTES_PER_S_MIN / 1000);
+        free.saturating_sub(used_per_ms.saturating_mul(flush_ms)) < self.floor()
     }
 
     /// Ends all waits for space, now and later, with [`NoRoom`].
@@ -478,5 +500,28 @@ mod tests {
         let waits = std::thread::spawn(move || waiting.wait_for_room(MIB).is_ok());
         space.close();
         assert!(!waits.join().expect("no panic"), "nothing was written");
+    }
+
+    #[test]
+    fn a_flush_waits_while_the_disk_fills_too_fast_for_it() {
+        // The free bytes, and those that another program takes before each measurement.
+        let disk = Arc::new(parking_lot::Mutex::new((100 * MIB, 1024)));
+        let measured = Arc::clone(&disk);
+        let measure: Measure = Arc::new(move |_: &Path| {
+            let (free, taken) = &mut *measured.lock();
+            *free = free.saturating_sub(*taken);
+            let (total, free) = (1000 * MIB, *free);
+            Ok(Volume { total, free })
+        });
+        let space = Space::new(Path::new("/nowhere"), Some(80 * MIB), measure).expect("measured");
+        space.wait_until_tables_fit().expect("it fills slowly");
+        for taken in [20 * MIB, 60 * MIB] {
+            *disk.lock() = (100 * MIB, taken);
+            let (waiting, (sender, done)) = (space.clone(), std::sync::mpsc::channel());
+            std::thread::spawn(move || sender.send(waiting.wait_until_tables_fit().is_ok()));
+            assert!(done.recv_timeout(3 * FILLING_INTERVAL).is_err());
+            *disk.lock() = (100 * MIB, 0);
+            assert_eq!(done.recv_timeout(Duration::from_secs(20)), Ok(true));
+        }
     }
 }
