@@ -23,7 +23,7 @@ use std::time::Instant;
 use meridian_thread_safe::ThreadSafe;
 pub use open::StorageOptions;
 pub use ownership::GroupInit;
-use rocksdb::{Direction, FlushOptions, IteratorMode};
+use rocksdb::{Direction, IteratorMode};
 pub use scrub::ScrubError;
 pub use state::{StateReader, StateWrites};
 
@@ -34,7 +34,7 @@ use crate::database::keys::{applied_key, prefix};
 use crate::database::reclaim::ReclaimGuard;
 use crate::database::space::{MeasuringThread, Space};
 use crate::database::writer::{ColumnChange, WriteCallback, WriteQueue, WriteSubmission};
-use crate::database::{COLUMNS, DIVERGED_KEY, Database, Family, OpenError};
+use crate::database::{COLUMNS, DIVERGED_KEY, Database, Family, OpenError, full_disk};
 use crate::versions::Versions;
 
 /// The store of a node. Cheap to clone.
@@ -214,12 +214,7 @@ impl Storage {
         let columns: Vec<_> = names
             .filter_map(|name| self.inner.db.cf_handle(name))
             .collect();
-        let mut options = FlushOptions::default();
-        options.set_wait(true);
-        self.inner
-            .db
-            .flush_cfs_opt(&columns.iter().collect::<Vec<_>>(), &options)
-            .map_err(std::io::Error::other)
+        full_disk::flush(&self.inner.db, &self.space, &Vec::from_iter(&columns))
     }
 
     /// Ends the process as a failed write does, because the [directory is
@@ -233,7 +228,7 @@ impl Storage {
     }
 
     /// Flushes the states while the groups still run, so that [`Storage::close`] has little left to
-    /// write. Blocks. Does nothing without ample space, because a failed flush stops all writes.
+    /// write. Blocks. Does nothing without ample space, because the flush might wait for it.
     pub fn prepare_close(&self) {
         if !self.space.is_tight()
             && !self.space.notice_loss()
@@ -246,6 +241,7 @@ impl Storage {
     /// Flushes everything, so that the next start has nothing to replay. Call it after the groups
     /// are shut down. Ends the process if the [directory is lost](Space::is_lost).
     pub fn close(self) {
+        self.stop_waiting();
         if self.space.notice_loss() {
             return self.give_up_lost_directory();
         }

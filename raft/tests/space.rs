@@ -1,5 +1,4 @@
-//! Full disks: no write is tried that might not fit, no process ends, and everything continues once
-//! there is space.
+//! Full disks: writes wait, no process ends, and everything continues once there is space.
 
 use std::time::{Duration, Instant};
 

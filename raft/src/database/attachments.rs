@@ -90,11 +90,15 @@ impl Database {
     }
 
     /// Deletes the attachments that no row holds any more.
-    pub(crate) fn sweep(
-        &self,
-        column: Family,
-        options: &WriteOptions,
-    ) -> Result<(), rocksdb::Error> {
+    pub(crate) fn sweep(&self, column: Family, options: &WriteOptions) -> io::Result<()> {
+        let batch = self.batch_of_sweep(column).map_err(io::Error::other)?;
+        match batch.is_empty() {
+            true => Ok(()),
+            false => self.write(batch, options),
+        }
+    }
+
+    fn batch_of_sweep(&self, column: Family) -> Result<WriteBatch, rocksdb::Error> {
         let (handle, mut batch) = (self.column(column), WriteBatch::default());
         let mut from = HOLDERS.to_vec();
         while let Some(first) = self.first_key(column, &from, HOLDERS)? {
@@ -119,10 +123,7 @@ impl Database {
             }
             from = [HOLDERS, id, &[1]].concat();
         }
-        match batch.is_empty() {
-            true => Ok(()),
-            false => self.write(batch, options),
-        }
+        Ok(batch)
     }
 
     /// Writes a batch of states with the attachments that its rows hold, without the write-ahead
@@ -132,7 +133,7 @@ impl Database {
         mut batch: WriteBatch,
         held: &[Held],
         sweeps: bool,
-    ) -> Result<(), rocksdb::Error> {
+    ) -> io::Result<()> {
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         if held.is_empty() && !sweeps {
@@ -140,7 +141,7 @@ impl Database {
         }
         in_place(|| {
             let _turn = self.attachments.writing_states.lock();
-            self.attach(&mut batch, Family::State, held)?;
+            (self.attach(&mut batch, Family::State, held)).map_err(io::Error::other)?;
             self.write(batch, &options)?;
             match sweeps {
                 true => self.sweep(Family::State, &options),

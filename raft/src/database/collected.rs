@@ -584,6 +584,8 @@ impl StateWriter {
 
 impl Drop for StateWriter {
     fn drop(&mut self) {
+        // Otherwise the last write might wait for disk space for ever.
+        self.store.space.close();
         self.store.collected.wake.lock().take();
         if let Some(thread) = self.thread.take() {
             // The panic was printed, and the log restores the changes.

@@ -2,7 +2,7 @@
 
 use rocksdb::{
     BlockBasedOptions, ColumnFamilyDescriptor, ColumnFamilyRef, DB, DBCompressionType,
-    DBRecoveryMode, Options,
+    DBRecoveryMode, DEFAULT_COLUMN_FAMILY_NAME, Options,
 };
 use rustix::process::{Resource, getrlimit};
 
@@ -10,7 +10,7 @@ use crate::random::spread_size;
 
 /// RocksDB writes its tables at this rate, and speeds up while that is too slow. At full speed,
 /// each flush would take the disk and a core from the log, on all replicas at once.
-pub(super) const TABLE_BYTES_PER_S_MIN: u64 = 20 << 20;
+const TABLE_BYTES_PER_S_MIN: u64 = 20 << 20;
 /// RocksDB takes a twentieth of this rate as its lowest one.
 const TABLE_BYTES_PER_S_MAX: i64 = 20 * TABLE_BYTES_PER_S_MIN.cast_signed();
 /// Time between two such writes. The rate changes by 5 % after each hundred of them.
@@ -21,8 +21,14 @@ const FLUSHES_PER_COMPACTION: i32 = 10;
 /// A memory table grows in these steps. The allocator keeps blocks of this size for the next table,
 /// and gives those of the default size back to the system.
 const MEMORY_TABLE_BLOCK_BYTES: usize = 512 << 10;
-/// A process that may use this much memory gets larger memory tables.
+const MEMORY_TABLE_BYTES: usize = 64 << 20;
+/// The same for the columns that have only a few records.
+const SMALL_TABLE_BYTES: usize = 4 << 20;
+/// A process that may use this much memory gets memory tables of twice that size for the states.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
+/// A memory table takes at most this fraction (1/n) of the volume: after a full disk, RocksDB
+/// resumes only with room for a whole one.
+const VOLUME_DIVISOR: u64 = 8;
 /// With so many bits for each key, a Bloom filter lets 1 % of the absent keys pass.
 const FILTER_BITS: f64 = 10.0;
 /// New tables of events wait for a compaction until there are so many, or until they have 256 MiB.
@@ -52,9 +58,23 @@ pub(crate) const STATE_COLUMNS: [Family; 2] = [Family::State, Family::Events];
 /// The names of the column families, in the order of [`Family`].
 pub(crate) const COLUMNS: [&str; 4] = ["raft_log", "raft_meta", "state", "events"];
 
-/// All column families with their options. See [`crate::StorageOptions::memory_bytes_max`].
-pub(crate) fn columns(memory_bytes_max: Option<u64>) -> [ColumnFamilyDescriptor; 4] {
-    COLUMNS.map(|name| ColumnFamilyDescriptor::new(name, column_options(name, memory_bytes_max)))
+/// The size of the largest memory table. See [`crate::StorageOptions::memory_bytes_max`].
+pub(crate) fn memory_table_bytes_max(memory_bytes_max: Option<u64>, volume_bytes: u64) -> usize {
+    let has_memory = memory_bytes_max >= Some(AMPLE_MEMORY_BYTES);
+    let wanted = MEMORY_TABLE_BYTES << u8::from(has_memory);
+    let share = usize::try_from(volume_bytes / VOLUME_DIVISOR).unwrap_or(wanted);
+    share.clamp(2 * MEMORY_TABLE_BLOCK_BYTES, wanted)
+}
+
+/// All column families with their options. `None`: the usual size of memory tables.
+pub(crate) fn columns(table_bytes_max: Option<usize>) -> Vec<ColumnFamilyDescriptor> {
+    let mut of_records = Options::default();
+    of_records.set_write_buffer_size(SMALL_TABLE_BYTES.min(table_bytes_max.unwrap_or(usize::MAX)));
+    let named = COLUMNS.map(|name| (name, column_options(name, table_bytes_max)));
+    let all = named
+        .into_iter()
+        .chain([(DEFAULT_COLUMN_FAMILY_NAME, of_records)]);
+    Vec::from_iter(all.map(|(name, options)| ColumnFamilyDescriptor::new(name, options)))
 }
 
 /// A column family of an open store.
@@ -64,22 +84,24 @@ pub(crate) fn column_of(store: &DB, column: Family) -> ColumnFamilyRef<'_> {
         .expect("opened with all its column families")
 }
 
-pub(super) fn column_options(name: &str, memory_bytes_max: Option<u64>) -> Options {
+pub(super) fn column_options(name: &str, table_bytes_max: Option<usize>) -> Options {
     let mut options = Options::default();
     options.set_compression_type(if name == COLUMNS[Family::Log as usize] {
         DBCompressionType::None
     } else {
         DBCompressionType::Lz4
     });
-    let has_memory = memory_bytes_max >= Some(AMPLE_MEMORY_BYTES);
+    let bytes_max = table_bytes_max.unwrap_or(MEMORY_TABLE_BYTES);
     let (table_bytes, tables_max) = match name {
-        _ if name == COLUMNS[Family::Meta as usize] => (4 << 20, 4),
+        _ if name == COLUMNS[Family::Meta as usize] => (SMALL_TABLE_BYTES, 4),
         // Each fix replaces the rows of its device, and a flush writes only their last values. So
         // a memory table should have room for several fixes of each device.
-        _ if name == COLUMNS[Family::State as usize] && has_memory => (128 << 20, 3),
-        _ => (64 << 20, 4),
+        _ if name == COLUMNS[Family::State as usize] && bytes_max > MEMORY_TABLE_BYTES => {
+            (bytes_max, 3)
+        }
+        _ => (MEMORY_TABLE_BYTES, 4),
     };
-    options.set_write_buffer_size(spread_size(table_bytes));
+    options.set_write_buffer_size(spread_size(table_bytes.min(bytes_max)));
     options.set_arena_block_size(MEMORY_TABLE_BLOCK_BYTES);
     options.set_max_write_buffer_number(tables_max);
     if name == COLUMNS[Family::State as usize] {

@@ -15,6 +15,7 @@ mod error;
 pub(crate) mod event_blocks;
 pub(crate) mod flush_times;
 pub(crate) mod flush_window;
+pub(crate) mod full_disk;
 pub(crate) mod keys;
 pub(crate) mod log_move;
 pub(crate) mod log_tables;
@@ -38,7 +39,7 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use attachments::Attachments;
 use collected::CollectedChanges;
 pub(crate) use column_families::{
-    COLUMNS, Family, STATE_COLUMNS, column_of, columns, database_options,
+    COLUMNS, Family, STATE_COLUMNS, column_of, columns, database_options, memory_table_bytes_max,
 };
 use directory_lock::DirectoryLock;
 pub use error::OpenError;
@@ -49,6 +50,7 @@ pub use open_count::all_closed;
 use parking_lot::{Mutex, RwLock};
 use reclaim::Reclaiming;
 use rocksdb::{ColumnFamilyRef, DB, WriteBatch, WriteOptions};
+use space::Space;
 use succession::Successor;
 
 use crate::log_files::LogFiles;
@@ -82,6 +84,7 @@ pub(crate) struct Database {
     long_writes: AtomicUsize,
     /// The data directory.
     pub(crate) path: PathBuf,
+    space: Space,
     on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     pub(crate) reclaiming: Reclaiming,
     pub(crate) attachments: Attachments,
@@ -100,6 +103,7 @@ impl Database {
         db: DB,
         path: &Path,
         lock: DirectoryLock,
+        space: Space,
         memory_bytes_max: Option<u64>,
         on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> Self {
@@ -109,6 +113,7 @@ impl Database {
             watermark: Mutex::new(None),
             long_writes: AtomicUsize::new(0),
             path: path.to_owned(),
+            space,
             on_failure,
             reclaiming: Reclaiming::default(),
             attachments: Attachments::default(),
@@ -126,14 +131,10 @@ impl Database {
 
     /// Writes `batch`. RocksDB makes one write after the other, so the states of other groups wait
     /// for a long one. The other tasks of their threads do not.
-    pub(crate) fn write(
-        &self,
-        batch: WriteBatch,
-        options: &WriteOptions,
-    ) -> Result<(), rocksdb::Error> {
+    pub(crate) fn write(&self, batch: WriteBatch, options: &WriteOptions) -> io::Result<()> {
         let long = usize::from(batch.size_in_bytes() >= LONG_WRITE_BYTES);
         let waits = self.long_writes.fetch_add(long, Ordering::Relaxed) + long > 0;
-        let write = || self.db.write_opt(batch, options);
+        let write = || full_disk::write(&self.db, &self.space, batch, options);
         let written = if waits { in_place(write) } else { write() };
         self.long_writes.fetch_sub(long, Ordering::Relaxed);
         written
@@ -148,7 +149,7 @@ impl Database {
         options.set_sync(sync);
         let watermark = self.watermark.lock();
         let before = self.db.latest_sequence_number();
-        self.write(batch, &options).map_err(io::Error::other)?;
+        self.write(batch, &options)?;
         // States are written at the same time, so the exact sequence number of this batch is
         // unknown. It is above `before`.
         (watermark.as_ref()).map_or(Ok(()), |mark| mark.reached(before + 1))

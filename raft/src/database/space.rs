@@ -1,12 +1,11 @@
-//! Watches the free disk space, so that no write is tried that might not fit.
+//! Watches the free disk space, and makes writes wait while the disk is full.
 //!
-//! `statvfs ─► **space** ─► writer, groups, broker`. A failed write ends the process, because the
-//! content of the disk is unknown after it, so a disk that fills up must be noticed earlier. Data
-//! that RocksDB has in memory and must still write into its tables counts as used. Writes are
-//! restricted in steps: below `min_free` the broker should accept no new data, below half of it
-//! groups replicate nothing, and below an eighth the writer itself waits. Each restriction ends
-//! when there is space again. The measurements at intervals also look whether the [directory is
-//! lost](crate::database::lost_directory).
+//! `statvfs ─► **space** ─► writer, groups, broker`. A write that waits holds up all behind it, so
+//! a disk that fills up must be noticed earlier. Data that RocksDB has in memory and must still
+//! write into its tables counts as used. Writes are restricted in steps: below `min_free` the
+//! broker should accept no new data, below half of it groups replicate nothing, and below an eighth
+//! the writer itself waits. Each restriction ends when there is space again. The measurements at
+//! intervals also look whether the [directory is lost](crate::database::lost_directory).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,22 +13,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::database::column_families::TABLE_BYTES_PER_S_MIN;
 use crate::database::lost_directory::OpenDirectory;
 use crate::database::{Database, Family};
+use crate::long_work::in_place;
 
 /// Interval of the measurements, also without any write.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval of the measurements while a write waits for space.
 const WAITING_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Time between the two measurements that show how fast a tight disk fills.
-const FILLING_INTERVAL: Duration = Duration::from_millis(250);
-/// Time that a flush of the tables may need beside that for their bytes.
-const FLUSH_MARGIN_MS: u64 = 2000;
+/// A write fails for good if it finds the disk full for this long although space is free, as on a
+/// volume without inodes. RocksDB needs some of that time to flush its memory tables and resume.
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How much disk space there is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,6 +93,8 @@ struct SpaceState {
     free: AtomicU64,
     level: watch::Sender<SpaceLevel>,
     closing: AtomicBool,
+    /// See [`crate::StorageOptions::repeats_failed_writes`].
+    repeats_failed_writes: AtomicBool,
     /// Whether the last measurement has failed.
     is_unmeasured: AtomicBool,
     /// Set when the store is open.
@@ -127,6 +127,7 @@ impl Space {
                 free: AtomicU64::new(volume.free),
                 level: watch::Sender::new(SpaceLevel::Ample),
                 closing: AtomicBool::new(false),
+                repeats_failed_writes: AtomicBool::new(false),
                 is_unmeasured: AtomicBool::new(false),
                 directory: OnceLock::new(),
                 is_lost: AtomicBool::new(false),
@@ -161,6 +162,7 @@ impl Space {
                 free: AtomicU64::new(volume.free),
                 level: watch::Sender::new(SpaceLevel::Ample),
                 closing: AtomicBool::new(false),
+                repeats_failed_writes: AtomicBool::new(false),
                 is_unmeasured: AtomicBool::new(false),
                 directory: OnceLock::new(),
                 is_lost: AtomicBool::new(false),
@@ -249,11 +251,16 @@ impl Space {
     /// Waits until a write of `bytes` surely fits. Blocks, so it must not be called from async
     /// code.
     ///
-    /// It measures each time. Another program can fill the disk within milliseconds, and a write
-    /// that relied on an older measurement would then end the process.
+    /// It measures each time, because another program can fill the disk within milliseconds.
     pub(crate) fn wait_for_room(&self, bytes: u64) -> Result<(), NoRoom> {
         // The bytes are written twice: into the log, and as state into the tables.
-        let needed = self.floor().saturating_add(bytes.saturating_mul(2));
+        self.wait_for_free(self.floor().saturating_add(bytes.saturating_mul(2)))?;
+        self.shared.unwritten.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns whether it had to wait.
+    fn wait_for_free(&self, needed: u64) -> Result<bool, NoRoom> {
         let mut waits = false;
         // The volume of a lost directory is not measured any more.
         while self.measure_free() < needed && !self.is_lost() {
@@ -269,10 +276,9 @@ impl Space {
             std::thread::sleep(WAITING_POLL_INTERVAL);
         }
         if waits {
-            tracing::info!(folder = %self.shared.path.display(), "Free space is available: writing the log again");
+            tracing::info!(folder = %self.shared.path.display(), "Free space is available: writing again");
         }
-        self.shared.unwritten.fetch_add(bytes, Ordering::Relaxed);
-        Ok(())
+        Ok(waits)
     }
 
     /// Waits until the store may write new tables. Blocks, so it must not be called from async
@@ -281,7 +287,7 @@ impl Space {
         loop {
             // Memory tables count as used space already, so they have room whenever there is any.
             self.wait_for_room(0)?;
-            if !self.fills_during_flush() && !self.notice_loss() {
+            if !self.notice_loss() {
                 return Ok(());
             }
             if self.shared.closing.load(Ordering::Acquire) {
@@ -291,19 +297,52 @@ impl Space {
         }
     }
 
-    /// Whether the disk fills so fast that it would be full before the end of a flush. A low disk
-    /// makes the groups flush, so another program that fills it would otherwise end the process.
-    fn fills_during_flush(&self) -> bool {
-        let before = self.measure_free();
-        if !self.is_tight() {
-            return false;
+    /// From now on, a write that finds the disk full waits for space.
+    pub(crate) fn repeat_failed_writes(&self) {
+        (self.shared.repeats_failed_writes).store(true, Ordering::Release);
+    }
+
+    fn may_repeat(&self) -> bool {
+        self.shared.repeats_failed_writes.load(Ordering::Acquire)
+            && !self.shared.closing.load(Ordering::Acquire)
+            && !self.is_lost()
+    }
+
+    /// Calls `write` again while it finds the disk full, each time when there is space. Each call
+    /// must replace what a failed one has left.
+    pub(crate) fn repeat_while_full<T>(
+        &self,
+        mut write: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let is_full = |written: &io::Result<T>| {
+            (written.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
+        };
+        let mut written = write();
+        if !is_full(&written) {
+            return written;
         }
-        std::thread::sleep(FILLING_INTERVAL);
-        let free = self.measure_free();
-        let used_per_ms = before.saturating_sub(free) / FILLING_INTERVAL.as_millis() as u64;
-        let unwritten = self.shared.unwritten.load(Ordering::Relaxed);
-        let flush_ms = FLUSH_MARGIN_MS + unwritten / (TABLE_BYTES_PER_S_MIN / 1000);
-        free.saturating_sub(used_per_ms.saturating_mul(flush_ms)) < self.floor()
+        in_place(|| {
+            let (mut delay, mut ample_since) = (WAITING_POLL_INTERVAL, Instant::now());
+            while is_full(&written) && self.may_repeat() {
+                std::thread::sleep(delay);
+                delay = (2 * delay).min(POLL_INTERVAL);
+                match self.wait_for_free(self.floor()) {
+                    Ok(has_waited) if has_waited || self.is_tight() => ample_since = Instant::now(),
+                    Ok(_) if ample_since.elapsed() < REPEAT_TIMEOUT => {}
+                    Ok(_) | Err(NoRoom) => break,
+                }
+                written = write();
+            }
+            written
+        })
+    }
+
+    /// Waits until `needed` bytes are free, unless failed writes are not repeated.
+    pub(crate) fn wait_after_failed_flush(&self, needed: u64) {
+        if self.may_repeat() {
+            // The flush returns its own error to the threads that wait for it.
+            let _is_stopping = self.wait_for_free(needed);
+        }
     }
 
     /// Ends all waits for space, now and later, with [`NoRoom`].
@@ -500,28 +539,5 @@ mod tests {
         let waits = std::thread::spawn(move || waiting.wait_for_room(MIB).is_ok());
         space.close();
         assert!(!waits.join().expect("no panic"), "nothing was written");
-    }
-
-    #[test]
-    fn a_flush_waits_while_the_disk_fills_too_fast_for_it() {
-        // The free bytes, and those that another program takes before each measurement.
-        let disk = Arc::new(parking_lot::Mutex::new((100 * MIB, 1024)));
-        let measured = Arc::clone(&disk);
-        let measure: Measure = Arc::new(move |_: &Path| {
-            let (free, taken) = &mut *measured.lock();
-            *free = free.saturating_sub(*taken);
-            let (total, free) = (1000 * MIB, *free);
-            Ok(Volume { total, free })
-        });
-        let space = Space::new(Path::new("/nowhere"), Some(80 * MIB), measure).expect("measured");
-        space.wait_until_tables_fit().expect("it fills slowly");
-        for taken in [20 * MIB, 60 * MIB] {
-            *disk.lock() = (100 * MIB, taken);
-            let (waiting, (sender, done)) = (space.clone(), std::sync::mpsc::channel());
-            std::thread::spawn(move || sender.send(waiting.wait_until_tables_fit().is_ok()));
-            assert!(done.recv_timeout(3 * FILLING_INTERVAL).is_err());
-            *disk.lock() = (100 * MIB, 0);
-            assert_eq!(done.recv_timeout(Duration::from_secs(20)), Ok(true));
-        }
     }
 }

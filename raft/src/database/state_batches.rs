@@ -56,7 +56,7 @@ impl Database {
                     batch.put_cf(&self.column(Family::Events), mark, first.to_be_bytes());
                 }
                 stored.put(&mut batch, &events.records, true);
-                (self.write_state(batch, &[], false)).map_err(io::Error::other)?;
+                self.write_state(batch, &[], false)?;
                 deferred.next_event = events.records.last().map(|(last, _)| last + 1);
             }
         }
@@ -89,7 +89,7 @@ impl Database {
         drop(batches);
         deferred.clear(pace);
         let written = self.write_state(batch, &held, has_detached);
-        written.map(|()| deleted).map_err(io::Error::other)
+        written.map(|()| deleted)
     }
 
     /// The batch with the rows and the events of `net`, and the ranges that it deletes.
@@ -146,7 +146,7 @@ impl Database {
         }
         match batch.is_empty() {
             true => Ok(()),
-            false => (self.write_state(batch, &[], false)).map_err(io::Error::other),
+            false => self.write_state(batch, &[], false),
         }
     }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
 
 use super::column_families::column_options;
+use super::full_disk::to_io_error;
 use super::{COLUMNS, Database, Family};
 use crate::random::random;
 
@@ -71,7 +72,7 @@ impl<'a> TableImport<'a> {
             Some(open) => open,
             none => none.insert(create(self.format, self.target.path_prefix)?),
         };
-        table.put(&key, value).map_err(io::Error::other)?;
+        table.put(&key, value).map_err(to_io_error)?;
         self.last_key = key;
         if table.file_size() >= self.table_bytes_max {
             self.finish()?;
@@ -84,7 +85,7 @@ impl<'a> TableImport<'a> {
         let Some((mut table, file)) = self.open.take() else {
             return Ok(());
         };
-        table.finish().map_err(io::Error::other)?;
+        table.finish().map_err(to_io_error)?;
         (self.target.flush)()?;
         let store = self.target.store;
         let ingest = |by_hard_link| {
@@ -98,7 +99,7 @@ impl<'a> TableImport<'a> {
             tracing::info!(%error, "Could not link a table into the store: copying it instead");
             ingest(false)
         });
-        taken.map_err(io::Error::other)
+        taken.map_err(to_io_error)
     }
 }
 
@@ -121,7 +122,7 @@ fn create<'a>(
     let mut file = TemporaryFile(path_prefix.to_owned());
     (file.0.as_mut_os_string()).push(format!("{:016x}.sst", random()));
     let table = SstFileWriter::create(&format.options);
-    table.open(&file.0).map_err(io::Error::other)?;
+    table.open(&file.0).map_err(to_io_error)?;
     Ok((table, file))
 }
 

@@ -4,8 +4,7 @@
 //! Those that come during a flush share the next one, so a lone append does not wait, and a busy
 //! node flushes no more often than its disk allows. The first failure ends the process, because the
 //! content of the disk is unknown after a failed flush; the process then restarts from the data on
-//! disk. For the same reason the writer waits for disk space instead of trying a write that might
-//! not fit.
+//! disk. A full disk is no such failure: the writer [waits for space](super::space).
 
 use std::io;
 use std::sync::Arc;
@@ -186,7 +185,7 @@ impl Writer {
         if sweeps {
             let mut options = WriteOptions::default();
             options.set_sync(self.fsync);
-            (store.sweep(Family::Log, &options)).map_err(io::Error::other)?;
+            store.sweep(Family::Log, &options)?;
         }
         Ok(())
     }

@@ -22,6 +22,10 @@ const FILL_STEPS: u64 = 256;
 /// Zeros pay only if a step has room for so many frames of the present size.
 const FRAMES_IN_STEP_MIN: u64 = 4;
 
+/// A write that may be called again after a failure.
+type RepeatableWrite<'a> = &'a mut dyn FnMut() -> io::Result<()>;
+type WriteRepeater = dyn Fn(RepeatableWrite<'_>) -> io::Result<()> + Send + Sync;
+
 /// Options of a [`LogAppender`].
 #[derive(Clone)]
 pub(crate) struct AppendOptions {
@@ -31,6 +35,8 @@ pub(crate) struct AppendOptions {
     pub(crate) file_bytes: u64,
     /// Whether the folder was deleted or replaced. No file is created or removed then.
     pub(crate) is_lost: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Calls a write, and again if it finds the disk full. A flush to disk is never repeated.
+    pub(crate) repeat_while_full: Arc<WriteRepeater>,
     /// Called if the thread of the watermark fails.
     pub(crate) on_failure: Arc<dyn Fn(&str) + Send + Sync>,
 }
@@ -203,7 +209,8 @@ impl LogAppender {
         let frame = frame.seal(&newest.header, self.next_frame);
         let mut frame_bytes = 0;
         for part in frame.parts() {
-            newest.file.write_all_at(part, newest.end + frame_bytes)?;
+            let mut write = || newest.file.write_all_at(part, newest.end + frame_bytes);
+            (self.options.repeat_while_full)(&mut write)?;
             frame_bytes += part.len() as u64;
         }
         if self.options.fsync {
@@ -340,8 +347,11 @@ fn begin_file(
         .write(true)
         .create(true)
         .truncate(!options.fsync);
-    let file = Arc::new(open.open(&spare)?);
-    file.write_all_at(&header.encode(), 0)?;
+    let mut opened = None;
+    (options.repeat_while_full)(&mut || {
+        (opened.insert(open.open(&spare)?)).write_all_at(&header.encode(), 0)
+    })?;
+    let file = Arc::new(opened.expect("the header was written"));
     file.sync_data()?;
     std::fs::rename(spare, folder.join(file_name(header.file)))?;
     File::open(folder)?.sync_all()?;

@@ -61,6 +61,7 @@ fn options(fsync: bool) -> AppendOptions {
         fsync,
         file_bytes: FILE_BYTES,
         is_lost: Arc::new(|| false),
+        repeat_while_full: Arc::new(|write| write()),
         on_failure: Arc::new(|reason| panic!("{reason}")),
     }
 }

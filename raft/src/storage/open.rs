@@ -12,12 +12,15 @@ use super::{Storage, WriterThread, vacancies};
 use crate::database::collected::StateWriter;
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
+use crate::database::full_disk::hold_failed_flushes;
 use crate::database::keys::deleted_key;
 use crate::database::log_move::{free_moved_rows, move_logs};
 use crate::database::reclaim::ReclaimGuard;
 use crate::database::space::{Measure, Space, Volume};
 use crate::database::writer::{LogTarget, Writer, compaction_trigger};
-use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
+use crate::database::{
+    Database, Family, OpenError, WATERMARK, columns, database_options, memory_table_bytes_max,
+};
 use crate::exit::exit_at_once;
 use crate::log_files::{AppendOptions, LogAppender, Recovered};
 use crate::storage::open_checks::{self, engine_error};
@@ -46,6 +49,9 @@ pub struct StorageOptions {
     /// Move logs that are in RocksDB to log files at the start. Off only for tests of a store that
     /// lacks the disk space for that.
     pub moves_logs: bool,
+    /// Once the store is open, a write that finds the disk full is repeated when there is space.
+    /// Off for commands that a person waits for.
+    pub repeats_failed_writes: bool,
 }
 
 #[cfg(test)]
@@ -71,6 +77,7 @@ impl Default for StorageOptions {
             memory_bytes_max: None,
             measure: Arc::new(Volume::of),
             moves_logs: true,
+            repeats_failed_writes: false,
         }
     }
 }
@@ -99,7 +106,7 @@ impl Storage {
         let lock = DirectoryLock::acquire(path)?;
         let is_new = !path.join("CURRENT").exists();
         let recovered = open_checks::check_files(path, is_new, &versions)?;
-        let inner = Arc::new(open_database(path, lock, &options)?);
+        let inner = Arc::new(open_database(path, lock, &space, &options)?);
         open_checks::check_format(&inner, is_new, recovered.is_some(), options.fsync)?;
         open_checks::check_not_diverged(&inner)?;
         (inner.delete_early_events()).map_err(|error| engine(&error))?;
@@ -113,7 +120,8 @@ impl Storage {
         let boot = next_boot(&inner).map_err(|error| engine(&error))?;
         let versions = versions.stored_in(Arc::downgrade(&inner), held);
         let flush_times = FlushTimes::default();
-        let moves_logs = options.moves_logs;
+        let (moves_logs, repeats_failed_writes) =
+            (options.moves_logs, options.repeats_failed_writes);
         let options = append_options(&space, options.fsync, options.on_failure);
         let target = log_target(&inner, &space, &options, moves_logs, recovered);
         let mut target = target.map_err(|error| engine(&error))?;
@@ -149,6 +157,9 @@ impl Storage {
             _writer: writer,
         };
         storage.reclaim_vacancies()?;
+        if repeats_failed_writes {
+            storage.space.repeat_failed_writes();
+        }
         Ok(storage)
     }
 }
@@ -175,13 +186,24 @@ fn create_directory(path: &Path, options: &StorageOptions) -> Result<Space, Open
 fn open_database(
     path: &Path,
     lock: DirectoryLock,
+    space: &Space,
     options: &StorageOptions,
 ) -> Result<Database, OpenError> {
     let (memory_bytes_max, on_failure) =
         (options.memory_bytes_max, Arc::clone(&options.on_failure));
-    let db = DB::open_cf_descriptors(&database_options(), path, columns(memory_bytes_max));
+    let table_bytes_max = memory_table_bytes_max(memory_bytes_max, space.total());
+    let mut db_options = database_options();
+    hold_failed_flushes(&mut db_options, space, table_bytes_max);
+    let db = DB::open_cf_descriptors(&db_options, path, columns(Some(table_bytes_max)));
     let db = db.map_err(|error| engine_error(path, &error))?;
-    Ok(Database::new(db, path, lock, memory_bytes_max, on_failure))
+    Ok(Database::new(
+        db,
+        path,
+        lock,
+        space.clone(),
+        memory_bytes_max,
+        on_failure,
+    ))
 }
 
 fn append_options(
@@ -189,12 +211,13 @@ fn append_options(
     fsync: bool,
     on_failure: Arc<dyn Fn(&str) + Send + Sync>,
 ) -> AppendOptions {
-    let watched = space.clone();
+    let (watched, awaited) = (space.clone(), space.clone());
     AppendOptions {
         fsync,
         // Space is freed file by file, so a small volume needs small files.
         file_bytes: (space.total() / 256).clamp(1 << 20, 64 << 20),
         is_lost: Arc::new(move || watched.notice_loss()),
+        repeat_while_full: Arc::new(move |write| awaited.repeat_while_full(write)),
         on_failure,
     }
 }

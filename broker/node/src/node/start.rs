@@ -55,6 +55,7 @@ impl Node {
             StorageOptions {
                 fsync: options.fsync,
                 min_free: options.min_free,
+                repeats_failed_writes: true,
                 memory_bytes_max: Some(Memory::new(options.limits.max_memory).bytes_max()),
                 ..Default::default()
             },

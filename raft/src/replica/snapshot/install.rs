@@ -127,7 +127,7 @@ fn remove_files_except(storage: &Storage, group: &str, needed: Option<&str>) -> 
 
 /// Installs a file that was verified and that the store has recorded.
 fn replace(storage: &Storage, group: &str, path: &Path) -> io::Result<v1::Applied> {
-    let applied = load(storage, group, path)?;
+    let applied = (storage.space()).repeat_while_full(|| load(storage, group, path))?;
     storage.write_blocking(vec![ColumnChange::Delete(
         Family::Meta,
         installation_mark(group),
@@ -149,9 +149,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
         prefix(group),
         prefix_end(group),
     );
-    inner
-        .write_state(batch, &[], false)
-        .map_err(io::Error::other)?;
+    inner.write_state(batch, &[], false)?;
     let applied = write_rows(storage, group, path, &sections)?;
     let mut batch = WriteBatch::default();
     batch.put_cf(
@@ -160,9 +158,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
         applied.encode_to_vec(),
     );
     // The former state may have held attachments.
-    inner
-        .write_state(batch, &[], true)
-        .map_err(io::Error::other)?;
+    inner.write_state(batch, &[], true)?;
     storage.flush_states()?;
     changes.is_replacing.send_replace(false);
     Ok(applied)
@@ -235,9 +231,7 @@ fn write_records(
         }
         batch.put_cf(&inner.column(Family::State), key, &row.value);
     }
-    inner
-        .write_state(batch, &held, false)
-        .map_err(io::Error::other)?;
+    inner.write_state(batch, &held, false)?;
     inner.change_state(&inner.collected.of(group), |_| Ok(journal))
 }
 
@@ -261,6 +255,7 @@ mod tests {
     use super::super::file::IncomingSnapshot;
     use super::super::{Piece, produce};
     use super::*;
+    use crate::database::full_disk::small_disk::SmallDisk;
     use crate::replica::log_store::LogStore;
     use crate::storage::{StateReader, StateWrites, StorageOptions};
     use crate::{Committed, Group, GroupInit, GroupOptions, StateMachine, Transport, codec};
@@ -419,6 +414,36 @@ mod tests {
         // Each row in a memory table takes a sequence number.
         let writes = storage.inner.db.latest_sequence_number() - before;
         assert!(writes < 100, "{writes} writes");
+    }
+
+    #[test]
+    fn an_installation_that_meets_a_full_disk_is_repeated_when_there_is_space() {
+        let Some(disk) = SmallDisk::mount() else {
+            return;
+        };
+        let folder = tempfile::tempdir().expect("a folder");
+        let noise = (0..10_000).flat_map(|_| crate::random::random().to_be_bytes());
+        let from = store(folder.path(), 40, &Vec::from_iter(noise), 900);
+        let storage = disk.open(StorageOptions {
+            min_free: Some(1 << 20),
+            ..SmallDisk::options()
+        });
+        let received = transferred(&from, &storage.inner.path);
+        disk.leave(1 << 20);
+        let mut is_replacing = storage.inner.collected.of(GROUP).is_replacing.subscribe();
+        let to = storage.clone();
+        let installation = std::thread::spawn(move || install(&to, GROUP, received));
+        // A failed attempt removes its table, so the disk is full only for a moment.
+        for _attempt in 0..2 {
+            while !is_replacing.has_changed().expect("open") {
+                assert!(!installation.is_finished());
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            is_replacing.mark_unchanged();
+        }
+        disk.clear();
+        installation.join().expect("no panic").expect("installed");
+        assert!(state(&storage, GROUP) == state(&from, GROUP));
     }
 
     #[test]
