@@ -544,7 +544,9 @@ impl Database {
             waiting.wholeness.end_write(!deferred.is_empty());
             waiting.failure.clone_from(&failure);
         }
-        failure.inspect(|failure| self.failed(failure));
+        if let (Err(error), Some(failure)) = (&written, &failure) {
+            self.write_failed(error, failure);
+        }
         written
     }
 }

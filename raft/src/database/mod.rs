@@ -185,6 +185,16 @@ impl Database {
         (self.on_failure)(reason);
     }
 
+    /// The same for a failed write, unless a stop has ended its wait for disk space. The next start
+    /// restores such data from the log.
+    pub(crate) fn write_failed(&self, error: &io::Error, reason: &str) {
+        if error.kind() == io::ErrorKind::StorageFull && self.space.is_closing() {
+            tracing::warn!(reason, "Stopping without a write, because the disk is full");
+        } else {
+            self.failed(reason);
+        }
+    }
+
     /// Reports data that cannot be read, which ends the process: damage does not go away, so other
     /// nodes must not count on this one. The error names the file.
     pub(crate) fn unreadable(

@@ -264,7 +264,7 @@ impl Space {
         let mut waits = false;
         // The volume of a lost directory is not measured any more.
         while self.measure_free() < needed && !self.is_lost() {
-            if self.shared.closing.load(Ordering::Acquire) {
+            if self.is_closing() {
                 return Err(NoRoom);
             }
             if !std::mem::replace(&mut waits, true) {
@@ -290,7 +290,7 @@ impl Space {
             if !self.notice_loss() {
                 return Ok(());
             }
-            if self.shared.closing.load(Ordering::Acquire) {
+            if self.is_closing() {
                 return Err(NoRoom);
             }
             std::thread::sleep(WAITING_POLL_INTERVAL);
@@ -304,7 +304,7 @@ impl Space {
 
     fn may_repeat(&self) -> bool {
         self.shared.repeats_failed_writes.load(Ordering::Acquire)
-            && !self.shared.closing.load(Ordering::Acquire)
+            && !self.is_closing()
             && !self.is_lost()
     }
 
@@ -348,6 +348,10 @@ impl Space {
     /// Ends all waits for space, now and later, with [`NoRoom`].
     pub(crate) fn close(&self) {
         self.shared.closing.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.shared.closing.load(Ordering::Acquire)
     }
 
     /// Measures the volume, updates the level, and returns the free bytes.

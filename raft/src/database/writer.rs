@@ -121,7 +121,7 @@ impl Writer {
 
     fn report(&self, error: &io::Error) {
         let reason = format!("the Raft log could not be written: {error}");
-        self.store.failed(&reason);
+        self.store.write_failed(error, &reason);
     }
 
     /// Frees log files, and returns the next submission; `None` if all senders are dropped. A step

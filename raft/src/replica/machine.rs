@@ -282,10 +282,9 @@ impl RaftStateMachine<Types> for Machine {
             // The state may be half replaced, and only a restart can finish the installation from
             // the file.
             Err(error) => {
-                self.storage.inner.failed(&format!(
-                    "a snapshot of {} could not be installed: {error}",
-                    self.group
-                ));
+                let group = &self.group;
+                let reason = format!("a snapshot of {group} could not be installed: {error}");
+                self.storage.inner.write_failed(&error, &reason);
                 Err(error)
             }
         }
@@ -329,7 +328,8 @@ pub(super) async fn flush_state(storage: &Storage, group: &str) -> io::Result<()
         let waited = storage.space().wait_until_tables_fit();
         waited.map_err(io::Error::other)?;
         storage.flush_state_of(&group).inspect_err(|error| {
-            (storage.inner).failed(&format!("the states could not be flushed: {error}"));
+            let reason = format!("the states could not be flushed: {error}");
+            storage.inner.write_failed(error, &reason);
         })
     });
     flushed.await.map_err(io::Error::other)?

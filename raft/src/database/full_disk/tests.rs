@@ -172,6 +172,10 @@ fn a_stop_ends_the_wait_of_a_flush_and_the_store_opens_again() {
     storage.stop_waiting();
     let error = flush.join().unwrap().unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    let mut last = StateWrites::with_capacity(0);
+    last.append_event(10, b"event");
+    last.commit(&storage, "g", b"applied").unwrap();
+    storage.write_collected("g").unwrap_err();
     storage.close();
     disk.clear();
     assert_eq!(events(&disk.open(SmallDisk::options())), 1);
