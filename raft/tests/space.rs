@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
-use meridian_raft::{OpenError, ProposeError, SpaceLevel, Storage, StorageOptions, Volume};
+use meridian_raft::{
+    GroupOptions, OpenError, ProposeError, SpaceLevel, Storage, StorageOptions, Volume,
+};
 
 use crate::support::{Cluster, MIN_FREE, WAIT_TIMEOUT, store_options};
 
@@ -11,6 +13,46 @@ async fn level(cluster: &Cluster, node: u64, level: SpaceLevel) {
     let mut watch = cluster.nodes[&node].storage.space().watch();
     let reached = tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|now| *now == level));
     reached.await.expect("in time").expect("open");
+}
+
+/// Lets the disk of node 1 get low, and waits until its log has at most `entries`.
+async fn log_shrinks_when_low(cluster: &Cluster, entries: u64) {
+    let status = || cluster.nodes[&1].group.status();
+    assert!(status().last_index - status().purged_index > entries);
+    cluster.set_free(1, MIN_FREE * 3 / 4);
+    let started = Instant::now();
+    while status().last_index - status().purged_index > entries {
+        assert!(started.elapsed() < 2 * WAIT_TIMEOUT, "{:?}", status());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_low_disk_gets_the_space_of_large_flushed_entries_back() {
+    let options = GroupOptions {
+        flush_after_entries: 1,
+        ..GroupOptions::new(NodeId(0))
+    };
+    let cluster = Cluster::start_with(1, options).await;
+    for _ in 0..40 {
+        cluster.propose(&"x".repeat(100_000)).await;
+    }
+    log_shrinks_when_low(&cluster, 12).await;
+    let status = cluster.nodes[&1].group.status();
+    assert!(status.purged_index < status.last_index, "some stay");
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_a_low_disk_one_small_entry_is_flushed_because_it_may_have_deleted_rows() {
+    let options = GroupOptions {
+        keep_entries: 0,
+        ..GroupOptions::new(NodeId(0))
+    };
+    let cluster = Cluster::start_with(1, options).await;
+    cluster.propose("delete").await;
+    log_shrinks_when_low(&cluster, 0).await;
+    cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -214,12 +214,13 @@ impl LimitsConfig {
         )
     }
 
-    /// The limits of each shard's event log.
+    /// The limits of each shard's event log, on a volume of this size.
     #[must_use]
-    pub fn of_events(&self) -> EventLimits {
+    pub fn of_events(&self, volume_bytes: u64) -> EventLimits {
         EventLimits {
             kept: self.max_events,
             kept_bytes_max: self.max_event_bytes,
+            volume_bytes,
             unread_bytes_max: self.max_unread_bytes,
             unread_age_max: self.max_unread_age,
         }

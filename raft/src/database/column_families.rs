@@ -29,9 +29,23 @@ const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 /// A memory table takes at most this fraction (1/n) of the volume: after a full disk, RocksDB
 /// resumes only with room for a whole one.
 const VOLUME_DIVISOR: u64 = 8;
+/// New tables are merged when they have this size together: the default of RocksDB.
+const UNMERGED_BYTES: u64 = 256 << 20;
+/// They take at most this fraction (1/n) of the volume. They keep replaced and deleted rows, and a
+/// node that refuses publications for lack of space gets no further table that starts a compaction.
+const UNMERGED_DIVISOR: u64 = 16;
+/// The size of the tables that a compaction writes: the default of RocksDB.
+const MERGED_TABLE_BYTES: u64 = 64 << 20;
+/// A small table has the events of one group, so it moves further down without being read.
+const MERGED_EVENT_TABLE_BYTES: u64 = 16 << 20;
+/// Such a table takes at most this fraction (1/n) of the volume. A compaction writes about eleven
+/// before it deletes the old ones, and only a part of the volume stays free for that.
+const MERGED_TABLE_DIVISOR: u64 = 128;
+/// Smaller limits would only make more files.
+const TABLE_BYTES_MIN: u64 = 1 << 20;
 /// With so many bits for each key, a Bloom filter lets 1 % of the absent keys pass.
 const FILTER_BITS: f64 = 10.0;
-/// New tables of events wait for a compaction until there are so many, or until they have 256 MiB.
+/// New tables of events wait for a compaction until there are so many, or until they are large.
 /// Each has events of all groups, so a compaction writes the whole next level again. A busy shard
 /// purges its events within minutes, and a late compaction finds many of them deleted.
 const EVENT_TABLES_PER_COMPACTION: i32 = 12;
@@ -58,19 +72,44 @@ pub(crate) const STATE_COLUMNS: [Family; 2] = [Family::State, Family::Events];
 /// The names of the column families, in the order of [`Family`].
 pub(crate) const COLUMNS: [&str; 4] = ["raft_log", "raft_meta", "state", "events"];
 
-/// The size of the largest memory table. See [`crate::StorageOptions::memory_bytes_max`].
-pub(crate) fn memory_table_bytes_max(memory_bytes_max: Option<u64>, volume_bytes: u64) -> usize {
-    let has_memory = memory_bytes_max >= Some(AMPLE_MEMORY_BYTES);
-    let wanted = MEMORY_TABLE_BYTES << u8::from(has_memory);
-    let share = usize::try_from(volume_bytes / VOLUME_DIVISOR).unwrap_or(wanted);
-    share.clamp(2 * MEMORY_TABLE_BLOCK_BYTES, wanted)
+/// The sizes of tables that depend on the memory and on the volume.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TableSizes {
+    /// The size of the largest memory table.
+    pub(crate) memory_table_bytes: usize,
+    /// The size that the new tables of a column family may have before a compaction.
+    unmerged_bytes: u64,
+    /// The size of the largest table that a compaction writes.
+    merged_table_bytes: u64,
 }
 
-/// All column families with their options. `None`: the usual size of memory tables.
-pub(crate) fn columns(table_bytes_max: Option<usize>) -> Vec<ColumnFamilyDescriptor> {
+impl TableSizes {
+    /// The sizes for a large volume and an unknown memory.
+    pub(crate) const USUAL: Self = TableSizes {
+        memory_table_bytes: MEMORY_TABLE_BYTES,
+        unmerged_bytes: UNMERGED_BYTES,
+        merged_table_bytes: MERGED_TABLE_BYTES,
+    };
+
+    /// See [`crate::StorageOptions::memory_bytes_max`].
+    pub(crate) fn new(memory_bytes_max: Option<u64>, volume_bytes: u64) -> Self {
+        let has_memory = memory_bytes_max >= Some(AMPLE_MEMORY_BYTES);
+        let wanted = MEMORY_TABLE_BYTES << u8::from(has_memory);
+        let share = |divisor: u64, most: u64| (volume_bytes / divisor).clamp(TABLE_BYTES_MIN, most);
+        let memory_table_bytes = share(VOLUME_DIVISOR, wanted as u64);
+        TableSizes {
+            memory_table_bytes: usize::try_from(memory_table_bytes).unwrap_or(wanted),
+            unmerged_bytes: share(UNMERGED_DIVISOR, UNMERGED_BYTES),
+            merged_table_bytes: share(MERGED_TABLE_DIVISOR, MERGED_TABLE_BYTES),
+        }
+    }
+}
+
+/// All column families with their options.
+pub(crate) fn columns(sizes: TableSizes) -> Vec<ColumnFamilyDescriptor> {
     let mut of_records = Options::default();
-    of_records.set_write_buffer_size(SMALL_TABLE_BYTES.min(table_bytes_max.unwrap_or(usize::MAX)));
-    let named = COLUMNS.map(|name| (name, column_options(name, table_bytes_max)));
+    of_records.set_write_buffer_size(SMALL_TABLE_BYTES.min(sizes.memory_table_bytes));
+    let named = COLUMNS.map(|name| (name, column_options(name, sizes)));
     let all = named
         .into_iter()
         .chain([(DEFAULT_COLUMN_FAMILY_NAME, of_records)]);
@@ -84,14 +123,14 @@ pub(crate) fn column_of(store: &DB, column: Family) -> ColumnFamilyRef<'_> {
         .expect("opened with all its column families")
 }
 
-pub(super) fn column_options(name: &str, table_bytes_max: Option<usize>) -> Options {
+pub(super) fn column_options(name: &str, sizes: TableSizes) -> Options {
     let mut options = Options::default();
     options.set_compression_type(if name == COLUMNS[Family::Log as usize] {
         DBCompressionType::None
     } else {
         DBCompressionType::Lz4
     });
-    let bytes_max = table_bytes_max.unwrap_or(MEMORY_TABLE_BYTES);
+    let bytes_max = sizes.memory_table_bytes;
     let (table_bytes, tables_max) = match name {
         _ if name == COLUMNS[Family::Meta as usize] => (SMALL_TABLE_BYTES, 4),
         // Each fix replaces the rows of its device, and a flush writes only their last values. So
@@ -104,6 +143,8 @@ pub(super) fn column_options(name: &str, table_bytes_max: Option<usize>) -> Opti
     options.set_write_buffer_size(spread_size(table_bytes.min(bytes_max)));
     options.set_arena_block_size(MEMORY_TABLE_BLOCK_BYTES);
     options.set_max_write_buffer_number(tables_max);
+    options.set_max_bytes_for_level_base(sizes.unmerged_bytes);
+    options.set_target_file_size_base(sizes.merged_table_bytes);
     if name == COLUMNS[Family::State as usize] {
         // Readers of the history ask for many absent keys, and each new table spans all keys.
         let mut tables = BlockBasedOptions::default();
@@ -117,8 +158,7 @@ pub(super) fn column_options(name: &str, table_bytes_max: Option<usize>) -> Opti
         options.set_level_zero_file_num_compaction_trigger(EVENT_TABLES_PER_COMPACTION);
         options.set_level_zero_slowdown_writes_trigger(3 * EVENT_TABLES_PER_COMPACTION);
         options.set_level_zero_stop_writes_trigger(5 * EVENT_TABLES_PER_COMPACTION);
-        // A small table has the events of one group, so it moves further down without being read.
-        options.set_target_file_size_base(16 << 20);
+        options.set_target_file_size_base(sizes.merged_table_bytes.min(MERGED_EVENT_TABLE_BYTES));
     }
     options
 }
@@ -169,10 +209,35 @@ mod tests {
 
     use super::*;
 
+    fn open(folder: &tempfile::TempDir, sizes: TableSizes) -> DB {
+        DB::open_cf_descriptors(&database_options(), folder, columns(sizes)).unwrap()
+    }
+
+    #[test]
+    fn replaced_rows_take_only_a_small_part_of_a_small_volume() {
+        const VOLUME_BYTES: u64 = 32 << 20;
+        for family in STATE_COLUMNS {
+            let folder = tempfile::tempdir().unwrap();
+            let db = open(&folder, TableSizes::new(None, VOLUME_BYTES));
+            let column = column_of(&db, family);
+            for _ in 0..7 {
+                for key in 0..30 {
+                    let noise = (0..10_000).flat_map(|_| crate::random::random().to_be_bytes());
+                    db.put_cf(&column, [key], Vec::from_iter(noise)).unwrap();
+                }
+                db.flush_cf(&column).unwrap();
+                db.wait_for_compact(&Default::default()).unwrap();
+                let tables = db.live_files().unwrap();
+                let bytes: usize = tables.iter().map(|table| table.size).sum();
+                assert!((bytes as u64) < VOLUME_BYTES / 4, "{family:?}: {bytes}");
+            }
+        }
+    }
+
     #[test]
     fn the_search_for_an_absent_row_reads_at_most_the_oldest_table() {
         let folder = tempfile::tempdir().unwrap();
-        let db = DB::open_cf_descriptors(&database_options(), &folder, columns(None)).unwrap();
+        let db = open(&folder, TableSizes::USUAL);
         let state = column_of(&db, Family::State);
         for _ in 0..3 {
             db.put_cf(&state, "a", "first").unwrap();
@@ -189,7 +254,7 @@ mod tests {
     #[test]
     fn new_tables_of_events_are_merged_only_when_there_are_twelve() {
         let folder = tempfile::tempdir().unwrap();
-        let db = DB::open_cf_descriptors(&database_options(), &folder, columns(None)).unwrap();
+        let db = open(&folder, TableSizes::USUAL);
         let events = column_of(&db, Family::Events);
         let tables_after_flush = |offset: u8| {
             db.put_cf(&events, [b'a', offset], "event").unwrap();

@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use attachments::Attachments;
 use collected::CollectedChanges;
 pub(crate) use column_families::{
-    COLUMNS, Family, STATE_COLUMNS, column_of, columns, database_options, memory_table_bytes_max,
+    COLUMNS, Family, STATE_COLUMNS, TableSizes, column_of, columns, database_options,
 };
 use directory_lock::DirectoryLock;
 pub use error::OpenError;

@@ -10,7 +10,7 @@ use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
 
 use super::column_families::column_options;
 use super::full_disk::to_io_error;
-use super::{COLUMNS, Database, Family};
+use super::{COLUMNS, Database, Family, TableSizes};
 use crate::random::random;
 
 /// A table ends at this size. Its index and its filter are in memory until then. Smaller tables
@@ -25,7 +25,7 @@ pub(crate) struct TableFormat {
 
 impl TableFormat {
     pub(crate) fn of(family: Family) -> Self {
-        let options = column_options(COLUMNS[family as usize], None);
+        let options = column_options(COLUMNS[family as usize], TableSizes::USUAL);
         TableFormat { family, options }
     }
 }

@@ -12,7 +12,7 @@ pub struct GroupOptions {
     pub flush_after_entries: u64,
     /// The same limit in bytes of the log.
     pub flush_after_bytes: u64,
-    /// Number of flushed entries that stay in the log.
+    /// Number of flushed entries that stay in the log. Fewer stay if the disk needs their space.
     pub keep_entries: u64,
     /// Set if the log is copied elsewhere: entries stay until the copy has them, or until they need
     /// more disk space than this. See [`crate::LogCopy`].

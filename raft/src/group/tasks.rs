@@ -21,10 +21,9 @@ use crate::runtime;
 /// Interval at which a group checks whether its log has grown enough to be purged.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Log bytes that trigger a flush while the disk is low on space.
-const LOW_FLUSH_BYTES: u64 = 1 << 20;
-/// Log bytes that trigger a flush while the disk is close to low.
-const TIGHT_FLUSH_BYTES: u64 = 32 << 20;
+/// While the disk is low on space, a group also flushes a few entries, but only in every nth check.
+/// They may have deleted many rows, and RocksDB frees no space before it has that in a table.
+const CHECKS_PER_LOW_FLUSH: u32 = 6;
 
 /// The tasks of a group, which end when the group stops.
 #[derive(Default)]
@@ -91,12 +90,11 @@ async fn upkeep(
     space: ReplicaSpace,
     flush_after_bytes: u64,
 ) {
-    loop {
+    for check in (0..CHECKS_PER_LOW_FLUSH).cycle() {
         runtime::sleep(UPKEEP_INTERVAL).await;
         let flush_after_bytes = match space.level() {
-            SpaceLevel::Ample if !space.is_tight() => flush_after_bytes,
-            SpaceLevel::Ample => flush_after_bytes.min(TIGHT_FLUSH_BYTES),
-            SpaceLevel::Low | SpaceLevel::Exhausted => flush_after_bytes.min(LOW_FLUSH_BYTES),
+            SpaceLevel::Low if check == 0 => 1,
+            _ => flush_after_bytes.min(space.log_bytes_max().unwrap_or(u64::MAX)),
         };
         if log.bytes_since_snapshot() >= flush_after_bytes
             && raft.trigger().snapshot().await.is_err()

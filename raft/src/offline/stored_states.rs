@@ -16,7 +16,7 @@ use crate::codec::{ConsensusEntry, ProposedPayload, applied_from_disk, entry_fro
 use crate::database::keys::{FORMAT_KEY, applied_key, user_prefix};
 use crate::database::log_tables::LogTables;
 use crate::database::{
-    FORMAT_WITH_LOG_FILES, Family, column_of, columns, database_options, directory_lock,
+    FORMAT_WITH_LOG_FILES, Family, TableSizes, column_of, columns, database_options, directory_lock,
 };
 use crate::log_files::{self, LogFiles};
 use crate::stored_log::LogReader;
@@ -57,7 +57,8 @@ fn open_read_only(path: &Path) -> io::Result<DB> {
     // Otherwise RocksDB creates a log file, which the user of the node may be unable to
     // replace.
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
-    let open = || DB::open_cf_descriptors_read_only(&options, path, columns(None), false);
+    let open =
+        || DB::open_cf_descriptors_read_only(&options, path, columns(TableSizes::USUAL), false);
     read_beside_node(open).map_err(io::Error::other)
 }
 

@@ -15,7 +15,7 @@ pub(crate) use log::ReplicaLog;
 pub(crate) use machine::ReplicaMachine;
 use meridian_proto::raft::v1;
 use openraft::alias::StoredMembershipOf;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::codec::{self, Id, Types};
 use crate::database::space::{Space, SpaceLevel};
@@ -116,6 +116,11 @@ impl ReplicaStore {
     }
 }
 
+/// [`ReplicaSpace::log_bytes_max`] while the disk is low on space.
+const LOW_LOG_BYTES: u64 = 1 << 20;
+/// The same while the disk is close to low.
+const TIGHT_LOG_BYTES: u64 = 32 << 20;
+
 /// The free space of a replica's disk. A simulated disk never fills up.
 #[derive(Clone)]
 pub(crate) struct ReplicaSpace(Option<Space>);
@@ -131,5 +136,19 @@ impl ReplicaSpace {
 
     pub(crate) fn is_lost(&self) -> bool {
         self.0.as_ref().is_some_and(Space::is_lost)
+    }
+
+    /// Follows the level. The channel of a simulated disk is closed.
+    pub(crate) fn watch(&self) -> watch::Receiver<SpaceLevel> {
+        (self.0.as_ref()).map_or_else(|| watch::channel(SpaceLevel::Ample).1, Space::watch)
+    }
+
+    /// While space is short, a group flushes its state after this many bytes of its log, and keeps
+    /// at most as many bytes of flushed entries.
+    pub(crate) fn log_bytes_max(&self) -> Option<u64> {
+        match self.level() {
+            SpaceLevel::Ample => self.is_tight().then_some(TIGHT_LOG_BYTES),
+            SpaceLevel::Low | SpaceLevel::Exhausted => Some(LOW_LOG_BYTES),
+        }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct LogPurge {
 impl LogPurge {
     /// Runs until the group stops.
     pub(crate) async fn run(mut self) {
-        let mut flushes = self.log.flushes();
+        let (mut flushes, mut levels) = (self.log.flushes(), self.space.watch());
         let mut last_flush = self.flushed_index();
         let mut earlier_flush = last_flush;
         loop {
@@ -48,8 +48,9 @@ impl LogPurge {
                 (earlier_flush, last_flush) = (last_flush, flushed);
             }
             let wanted = flushed.min(*self.wanted.borrow_and_update());
+            let kept = self.kept_entries(flushed);
             let [unneeded_earlier, unneeded] = [earlier_flush, last_flush]
-                .map(|flush| wanted.max(flush.and_then(|at| at.checked_sub(self.keep_entries))));
+                .map(|flush| wanted.max(flush.and_then(|at| at.checked_sub(kept))));
             let mut upto = unneeded.and_then(|unneeded| self.purgeable(unneeded));
             if self.may_have_member_in(unneeded_earlier..unneeded) && !self.space.is_tight() {
                 upto = upto.min(unneeded_earlier);
@@ -68,6 +69,7 @@ impl LogPurge {
                 biased;
                 changed = flushes.changed() => changed,
                 changed = self.wanted.changed() => changed,
+                Ok(()) = levels.changed() => Ok(()),
             };
             if changed.is_err() {
                 return;
@@ -84,6 +86,21 @@ impl LogPurge {
     fn flushed_index(&self) -> Option<u64> {
         let flushed = self.raft.metrics().borrow_watched().snapshot;
         flushed.map(|id| id.index())
+    }
+
+    /// The number of entries up to `flushed` that stay. Large ones could fill the disk, and no
+    /// further entry would displace them, because the node then refuses publications.
+    fn kept_entries(&self, flushed: Option<u64>) -> u64 {
+        let (Some(flushed), Some(bytes_max)) = (flushed, self.space.log_bytes_max()) else {
+            return self.keep_entries;
+        };
+        let bytes_of_last = |count| self.log.bytes_from((flushed + 1).saturating_sub(count));
+        let unflushed_bytes = bytes_of_last(0);
+        let mut kept = self.keep_entries;
+        while kept > 0 && bytes_of_last(kept) > unflushed_bytes + bytes_max {
+            kept /= 2;
+        }
+        kept
     }
 
     /// Whether this node leads, and the log of a member may end at one of `indexes`. A new leader

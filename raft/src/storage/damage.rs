@@ -7,7 +7,7 @@ use prost::Message as _;
 use rocksdb::{DB, DBRecoveryMode, ErrorKind};
 
 use crate::database::keys::{applied_key, deleted_key, dropping_mark, installation_mark};
-use crate::database::{Family, column_of, columns, database_options};
+use crate::database::{Family, TableSizes, column_of, columns, database_options};
 use crate::stored_log::{LogReader, Mark};
 
 /// Opens the store in `path` read-only, up to the first gap in its write-ahead log. Returns `None`
@@ -23,7 +23,7 @@ pub(crate) fn read_only(path: &Path) -> Result<Option<DB>, rocksdb::Error> {
     // file. A crash leaves a torn record only in the last file, so this opening reads nothing
     // behind one.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    match DB::open_cf_descriptors_read_only(&options, path, columns(None), false) {
+    match DB::open_cf_descriptors_read_only(&options, path, columns(TableSizes::USUAL), false) {
         Ok(store) => Ok(Some(store)),
         Err(error) if error.kind() == ErrorKind::Corruption => Err(error),
         Err(_) => Ok(None),

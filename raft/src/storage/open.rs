@@ -19,7 +19,7 @@ use crate::database::reclaim::ReclaimGuard;
 use crate::database::space::{Measure, Space, Volume};
 use crate::database::writer::{LogTarget, Writer, compaction_trigger};
 use crate::database::{
-    Database, Family, OpenError, WATERMARK, columns, database_options, memory_table_bytes_max,
+    Database, Family, OpenError, TableSizes, WATERMARK, columns, database_options,
 };
 use crate::exit::exit_at_once;
 use crate::log_files::{AppendOptions, LogAppender, Recovered};
@@ -191,10 +191,10 @@ fn open_database(
 ) -> Result<Database, OpenError> {
     let (memory_bytes_max, on_failure) =
         (options.memory_bytes_max, Arc::clone(&options.on_failure));
-    let table_bytes_max = memory_table_bytes_max(memory_bytes_max, space.total());
+    let sizes = TableSizes::new(memory_bytes_max, space.total());
     let mut db_options = database_options();
-    hold_failed_flushes(&mut db_options, space, table_bytes_max);
-    let db = DB::open_cf_descriptors(&db_options, path, columns(Some(table_bytes_max)));
+    hold_failed_flushes(&mut db_options, space, sizes.memory_table_bytes);
+    let db = DB::open_cf_descriptors(&db_options, path, columns(sizes));
     let db = db.map_err(|error| engine_error(path, &error))?;
     Ok(Database::new(
         db,

@@ -25,6 +25,8 @@ const WEIGHED: u64 = 16;
 const WEIGH_EVERY: u64 = 4096;
 /// If there is no room for publishes, the number of events that always stay is divided by this.
 const SHORT: u64 = 16;
+/// They then also take at most this fraction (1/n) of the volume, which all shards share.
+const SHORT_VOLUME_DIVISOR: u64 = 64;
 /// Without such room, each check deletes this fraction (1/n) of the events that only sessions keep.
 const SHORT_STEPS: u64 = 8;
 /// The alarm is raised when this percentage of a quota is used.
@@ -37,6 +39,8 @@ pub struct EventLimits {
     pub kept: u64,
     /// Maximum size of these events, encoded.
     pub kept_bytes_max: u64,
+    /// Size of the volume of the data directory.
+    pub volume_bytes: u64,
     /// Maximum size of the older events that are kept for sinks that have not read them, encoded.
     pub unread_bytes_max: u64,
     /// Maximum age of these older events, by the log's clock.
@@ -51,6 +55,7 @@ impl EventLimits {
             kept_bytes_max: part(self.kept_bytes_max),
             unread_bytes_max: part(self.unread_bytes_max),
             unread_age_max: self.unread_age_max / 100 * percent,
+            ..self
         }
     }
 }
@@ -261,9 +266,12 @@ fn weigh(shard: &Shard, offset: u64) -> io::Result<Option<Weight>> {
 
 /// Returns how many events stay even if all sinks have read them, for events of `bytes` bytes each.
 fn kept(limits: EventLimits, bytes: Option<u64>, is_short: bool) -> u64 {
-    let by_bytes = bytes.map_or(u64::MAX, |bytes| limits.kept_bytes_max / bytes.max(1));
-    let kept = limits.kept.min(by_bytes);
-    if is_short { kept / SHORT } else { kept }
+    let fitting = |bytes_max: u64| bytes.map_or(u64::MAX, |bytes| bytes_max / bytes.max(1));
+    let kept = limits.kept.min(fitting(limits.kept_bytes_max));
+    match is_short {
+        true => (kept / SHORT).min(fitting(limits.volume_bytes / SHORT_VOLUME_DIVISOR)),
+        false => kept,
+    }
 }
 
 /// Returns the average size in bytes of the events `from..next`.
@@ -320,6 +328,7 @@ mod tests {
     const LIMITS: EventLimits = EventLimits {
         kept: 100,
         kept_bytes_max: 2000,
+        volume_bytes: u64::MAX,
         unread_bytes_max: 10_000,
         unread_age_max: Duration::from_secs(50),
     };
@@ -365,6 +374,16 @@ mod tests {
         );
         assert_eq!(average(7, 8, weigh).unwrap(), Some(7));
         assert_eq!(average(7, 7, weigh).unwrap(), None);
+    }
+
+    #[test]
+    fn a_small_volume_limits_the_newest_events_only_while_it_is_full() {
+        let small = EventLimits {
+            volume_bytes: 1280,
+            ..LIMITS
+        };
+        assert_eq!(kept(small, Some(10), false), 100);
+        assert_eq!(kept(small, Some(10), true), 2);
     }
 
     #[test]

@@ -226,10 +226,10 @@ fn replicas(
     backend: &Arc<GroupBackend>,
     tracking: &Arc<Tracking>,
 ) -> Replicas {
-    let quarter = || backend.storage().map(|storage| storage.space().total() / 4);
+    let volume_bytes = backend.storage().map(|storage| storage.space().total());
     let bytes_max = options
         .history_bytes_max
-        .or_else(quarter)
+        .or(volume_bytes.map(|bytes| bytes / 4))
         .unwrap_or(u64::MAX);
     let history = HistoryKeeper::new(Arc::clone(&base.shards), Arc::clone(&meta.state), bytes_max);
     let following = Following::new(
@@ -243,7 +243,7 @@ fn replicas(
         following: Arc::new(following),
         backend: Arc::clone(backend),
         shared: base.shared,
-        event_limits: options.limits.of_events(),
+        event_limits: options.limits.of_events(volume_bytes.unwrap_or(u64::MAX)),
         problems: Default::default(),
         shards: base.shards,
         registry: base.registry,

@@ -56,6 +56,11 @@ impl ReplicaLog {
         }
     }
 
+    /// Estimates the disk space of the entries from `index` on. A simulated log needs none.
+    pub(crate) fn bytes_from(&self, index: u64) -> u64 {
+        self.on_disk().map_or(0, |log| log.bytes_from(index))
+    }
+
     /// A simulated log is flushed by its number of entries alone.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.on_disk().map_or(0, LogStore::bytes_since_snapshot)
