@@ -12,6 +12,7 @@ from brokers import cell, print_head, print_row
 
 from fleet_day.cluster import Cluster
 from fleet_day.load import Figures, Load
+from fleet_day.memory_latency import MemoryLatency
 
 # Seconds between two lines of progress.
 PROGRESS_S = 10
@@ -39,6 +40,8 @@ class Span:
     connects_per_s: float = 0
     # See `stolen_seconds`.
     stolen_s: float = 0
+    # See `MemoryLatency`.
+    read_ns: float = 0
 
     def rate(self, kind: str) -> float:
         return self.figures.total(kind) / self.seconds
@@ -64,6 +67,7 @@ def joined(spans: list[Span]) -> Span:
                  spans[-1].online, spans[-1].megabytes)
     for span in spans:
         whole.stolen_s += span.stolen_s
+        whole.read_ns += span.read_ns / len(spans)
         whole.figures.add(span.figures)
     return whole
 
@@ -85,6 +89,7 @@ class Timeline:
         # Each with its remarks.
         self.phases: list[tuple[Span, str]] = []
         self.name = ""
+        self.memory_latency = MemoryLatency()
         self.begun = time.monotonic()
         self.last = (self.begun, cluster.usage()[0], load.cpu_seconds(), stolen_seconds())
 
@@ -96,13 +101,14 @@ class Timeline:
         online, figures = self.load.take()
         self.last = now
         self.samples.append(Span(self.name, seconds, cpu_s, load_cpu_s, online, megabytes, figures,
-                                 stolen_s=stolen_s))
+                                 stolen_s=stolen_s, read_ns=self.memory_latency.nanoseconds()))
         if len(self.samples) % PROGRESS_S == 0:
             span = joined(self.samples[-PROGRESS_S:])
             print(f"{now[0] - self.begun:5.0f} s  {self.name}: {online:,} connected, "
                   f"{span.rate('puback'):,.0f} positions/s, "
                   f"PUBACK p99 {cell(span.figures.quantile_ms('puback', 0.99))} ms, "
                   f"{span.cpu_s / span.seconds:.2f} cores, {megabytes:,.0f} MB",
+                  f"{span.read_ns:.0f} ns for a read",
                   *span.steal_remarks(), sep=", ", file=sys.stderr, flush=True)
             self.cluster.exit_after_panic()
 
@@ -157,14 +163,15 @@ class Timeline:
     def print_table(self) -> None:
         print_head(["phase"], ["s", "connected", "connects/s", "positions/s", "PUBACK p50, ms",
                                "p99", "longest", "alert p99", "CPU for a position, µs", "cores",
-                               "cores of the load", "MB of a broker"])
+                               "cores of the load", "MB of a broker", "read of memory, ns"])
         for span, _ in self.phases:
             delays = [("puback", 0.5), ("puback", 0.99), ("puback", 1), ("alert", 0.99)]
             print_row([span.name, f"{span.seconds:,.0f}", f"{span.online:,}",
                        f"{span.connects_per_s:,.0f}", f"{span.rate('puback'):,.0f}",
                        *(cell(span.figures.quantile_ms(*delay)) for delay in delays),
                        *map(cell, [span.cpu_us(), span.cpu_s / span.seconds,
-                                   span.load_cpu_s / span.seconds, span.megabytes])])
+                                   span.load_cpu_s / span.seconds, span.megabytes,
+                                   span.read_ns])])
         print()
         for span, remarks in self.phases:
             if remarks:
@@ -179,6 +186,7 @@ class Timeline:
             "PUBACK p99, ms": lambda span: span.figures.quantile_ms("puback", 0.99) or 0,
             "cores": lambda span: span.cpu_s / span.seconds,
             "MB of a broker": lambda span: span.megabytes,
+            "read, ns": lambda span: span.read_ns,
         }
         print(f"\n```text\n{'':15}{step} s for each column, from 0 to the value on the right")
         for name, value_of in rows.items():
