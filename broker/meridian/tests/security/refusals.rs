@@ -90,8 +90,10 @@ fn refused_logins_in_masses_are_few_lines_and_counted() {
     std::thread::sleep(Duration::from_secs(1));
     refuse("the last one");
     let lines = refusals(&broker, "the last one");
-    let left_out = lines.last().unwrap().split("left_out=").nth(1).unwrap();
-    assert!(left_out.parse::<u64>().unwrap() > 0, "{left_out}");
+    // The last line may count none, if the refusal before it has a line, too.
+    let left_out = |line: &String| line.split("left_out=").nth(1).unwrap().parse::<usize>();
+    let left_out: usize = lines.iter().map(|line| left_out(line).unwrap()).sum();
+    assert_eq!(lines.len() + left_out, 201, "{lines:?}");
 }
 
 /// Sends `bytes` to a listener, and reads until it closes the connection. Returns the address of
