@@ -27,8 +27,8 @@ const SMALL_TABLE_BYTES: usize = 4 << 20;
 /// A process that may use this much memory gets memory tables of twice that size for the states.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 /// A memory table takes at most this fraction (1/n) of the volume: after a full disk, RocksDB
-/// resumes only with room for a whole one.
-const VOLUME_DIVISOR: u64 = 8;
+/// resumes only with room for a whole one. A flush and a compaction must also fit side by side.
+const VOLUME_DIVISOR: u64 = 16;
 /// New tables are merged when they have this size together: the default of RocksDB.
 const UNMERGED_BYTES: u64 = 256 << 20;
 /// They take at most this fraction (1/n) of the volume. They keep replaced and deleted rows, and a

@@ -337,9 +337,13 @@ impl Space {
         })
     }
 
-    /// Waits until `needed` bytes are free, unless failed writes are not repeated.
-    pub(crate) fn wait_after_failed_flush(&self, needed: u64) {
+    /// Waits until the data in memory fit, and the volume has `table_bytes` free, unless failed
+    /// writes are not repeated. Both may use the same space. A wait for their sum might never end,
+    /// because the log shrinks only after the flush.
+    pub(crate) fn wait_after_failed_flush(&self, table_bytes: u64) {
         if self.may_repeat() {
+            let unwritten = self.shared.unwritten.load(Ordering::Relaxed);
+            let needed = table_bytes.saturating_sub(unwritten).max(self.floor());
             // The flush returns its own error to the threads that wait for it.
             let _is_stopping = self.wait_for_free(needed);
         }
@@ -516,6 +520,21 @@ mod tests {
         assert_eq!(of(20 << 30), 1 << 30, "a twentieth");
         assert_eq!(of(4 << 30), 512 * MIB);
         assert_eq!(of(10 << 40), 4 << 30, "and no more of a large one");
+    }
+
+    #[test]
+    fn a_failed_flush_goes_on_when_its_memory_table_fits_once() {
+        let (total, free) = (512 * MIB, 100 * MIB);
+        let measure: Measure = Arc::new(move |_: &Path| Ok(Volume { total, free }));
+        let space = Space::new(Path::new("/nowhere"), None, measure).expect("measured");
+        space.repeat_failed_writes();
+        space.shared.unwritten.store(60 * MIB, Ordering::Relaxed);
+        let (sender, done) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            space.wait_after_failed_flush(64 * MIB);
+            sender.send(())
+        });
+        assert_eq!(done.recv_timeout(Duration::from_secs(20)), Ok(()));
     }
 
     #[test]
