@@ -1,7 +1,7 @@
 """Measures how long a read takes that no cache can serve.
 
-Each position touches another connection and another device, so the brokers mostly wait for such
-reads. A busy host makes them slower, and that does not show as steal time.
+Each position touches another connection and another device, so the brokers need many such reads.
+A busy host makes them slower, and that does not show as steal time.
 """
 
 import time
