@@ -1,5 +1,7 @@
 //! A disk with too little free space: what the real binary still serves, and what it refuses.
 
+use std::io::Write as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use meridian_mqtt::packet::{Packet, QoS, Version};
@@ -186,6 +188,66 @@ fn a_nearly_full_disk_keeps_stored_messages() {
     assert!(connack.session_present);
     let got = subscriber.messages_at_least(1, Duration::from_secs(2));
     assert_eq!(got, [("t/1".to_owned(), "kept".to_owned())]);
+}
+
+/// Adds to a file of another program, until only `megabytes` of the volume are free.
+fn leave_free(volume: &Path, megabytes: u64) {
+    let space = rustix::fs::statvfs(volume).unwrap();
+    let bytes = (space.f_bavail * space.f_frsize).saturating_sub(megabytes << 20);
+    let mut options = std::fs::File::options();
+    let ballast = options.create(true).append(true);
+    let mut ballast = ballast.open(volume.join("ballast")).unwrap();
+    ballast.write_all(&vec![0; bytes as usize]).unwrap();
+}
+
+#[test]
+fn a_full_small_volume_drops_only_the_events_that_no_session_waits_for() {
+    const UNWANTED: u64 = 400;
+    // More than a queue can have as copies.
+    const WANTED: usize = 2000;
+    let config = "[sharding]\ndefault_shards = 1\n[limits]\npublish_rate = \"off\"\n";
+    // `min_free` is 32 MB, and the events that nobody waits for may take 2 MB.
+    let Some((broker, volume)) = Broker::start_on_volume(128, config) else {
+        return;
+    };
+    let login = Login {
+        clean: false,
+        expiry_s: 600,
+        ..Login::new("consumer")
+    };
+    let mut publisher = connect(&broker, Version::V5, Login::new("publisher"));
+    // The node estimates the size of its events by this one at first.
+    assert!(!publisher.publish("other", "", QoS::AtLeastOnce).is_error());
+    connect(&broker, Version::V5, login).subscribe(&["wanted"], QoS::AtLeastOnce);
+    let payload = "x".repeat(8000);
+    for (topic, count) in [("other", UNWANTED as usize), ("wanted", WANTED)] {
+        let message =
+            |id| crate::support::client::publication(topic, &payload, QoS::AtLeastOnce, id);
+        let window = Vec::from_iter((1..=20).map(message));
+        for _ in 0..count / window.len() {
+            publisher.send_packets(&window).unwrap();
+            let answers = publisher.answers(window.len());
+            assert!(!answers.iter().any(|it| it.is_error()), "{answers:?}");
+        }
+    }
+    broker.until("the unwanted events are dropped", || {
+        leave_free(&volume, 28);
+        let shards = broker.get("shards");
+        let mut shards = shards["data"].as_array().unwrap().iter();
+        shards.any(|shard| shard["events_first"].as_u64() >= Some(UNWANTED))
+    });
+    // The leader shortens queues once a second.
+    for _ in 0..25 {
+        leave_free(&volume, 28);
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    std::fs::remove_file(volume.join("ballast")).unwrap();
+    let mut consumer = connect(&broker, Version::V5, login);
+    assert_eq!(consumer.messages_until(WANTED).len(), WANTED);
+    broker.until("the node takes publications again", || {
+        let mut publisher = connect(&broker, Version::V5, Login::new("publisher"));
+        !publisher.publish("other", "", QoS::AtLeastOnce).is_error()
+    });
 }
 
 #[test]

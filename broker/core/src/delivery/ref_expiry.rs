@@ -39,7 +39,7 @@ pub(super) async fn run(
     limits: EventLimits,
     mut alarm: LagAlarm,
 ) {
-    let mut retention = Retention::new(limits);
+    let mut retention = Retention::for_sessions(limits);
     let mut expiry = RefExpiry {
         shards,
         dispatch,

@@ -25,7 +25,8 @@ const WEIGHED: u64 = 16;
 const WEIGH_EVERY: u64 = 4096;
 /// If there is no room for publishes, the number of events that always stay is divided by this.
 const SHORT: u64 = 16;
-/// They then also take at most this fraction (1/n) of the volume, which all shards share.
+/// Those that nobody waits for then also take at most this fraction (1/n) of the volume, which all
+/// shards share.
 const SHORT_VOLUME_DIVISOR: u64 = 64;
 /// Without such room, each check deletes this fraction (1/n) of the events that only sessions keep.
 const SHORT_STEPS: u64 = 8;
@@ -118,6 +119,15 @@ impl Retention {
         }
     }
 
+    /// For [`Self::session_bounds`]. A small volume does not lower these bounds: a node rather
+    /// refuses new messages than drops the last ones that it has acknowledged for a session.
+    pub(crate) fn for_sessions(limits: EventLimits) -> Self {
+        Self::new(EventLimits {
+            volume_bytes: u64::MAX,
+            ..limits
+        })
+    }
+
     /// Returns the offset below which all events may be dropped, if this is worth a log entry. The
     /// log holds `first..next`.
     pub(super) fn purge(
@@ -199,12 +209,14 @@ impl Retention {
     fn limits_now(&mut self, shard: &Shard, first: u64, next: u64) -> io::Result<EventLimits> {
         let weigh = |offset| weigh(shard, offset);
         let is_new = |(_, at): (u64, u64)| next.saturating_sub(at) >= WEIGH_EVERY;
-        if self.weight.is_none_or(is_new) {
+        // No further events come while space is short, so an outdated size would stay for ever.
+        let is_short = lacks_space(shard);
+        if is_short || self.weight.is_none_or(is_new) {
             let from = next.saturating_sub(self.limits.kept).max(first);
             self.weight = average(from, next, weigh)?.map(|bytes| (bytes, next));
         }
         let bytes = self.weight.map(|(bytes, _)| bytes);
-        self.kept = kept(self.limits, bytes, lacks_space(shard));
+        self.kept = kept(self.limits, bytes, is_short);
         Ok(EventLimits {
             kept: self.kept,
             ..self.limits

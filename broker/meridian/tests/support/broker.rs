@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -82,6 +82,31 @@ impl Broker {
         broker.child = serve(shell, broker.folder.path());
         broker.wait_until_ready();
         broker
+    }
+
+    /// The same on an empty volume of this size. Also returns the path of that volume for other
+    /// processes. `None` if this system permits no mount namespaces.
+    #[allow(clippy::print_stdout, reason = "says that the test was skipped")]
+    pub fn start_on_volume(megabytes: u32, more: &str) -> Option<(Broker, PathBuf)> {
+        let in_namespace = |script: &str| {
+            let mut unshare = Command::new("unshare");
+            unshare.args(["--map-root-user", "--mount", "sh", "-c", script]);
+            unshare
+        };
+        if !in_namespace("true").status().unwrap().success() {
+            println!("SKIPPED: this system permits no mount namespaces");
+            return None;
+        }
+        let mut broker = Broker::start(more);
+        broker.kill();
+        let data = broker.folder.path().join("data");
+        let mount = format!("mount -t tmpfs -o size={megabytes}m tmpfs \"$0\" && exec \"$@\"");
+        let mut shell = in_namespace(&mount);
+        shell.arg(&data).arg(env!("CARGO_BIN_EXE_meridian"));
+        broker.child = serve(shell, broker.folder.path());
+        broker.wait_until_ready();
+        let volume = format!("/proc/{}/root{}", broker.process_id(), data.display());
+        Some((broker, volume.into()))
     }
 
     /// Node `id` of a cluster that the nodes of `addresses` found. Does not wait for it.
