@@ -207,7 +207,7 @@ fn a_full_small_volume_drops_only_the_events_that_no_session_waits_for() {
     // The queue has room for all references, but for copies of only a few messages.
     let config = "[sharding]\ndefault_shards = 1\n\
                   [limits]\npublish_rate = \"off\"\nmax_queued_bytes = \"500KB\"\n";
-    // `min_free` is 32 MB, and the events that nobody waits for may take 2 MB.
+    // `min_free` is 32 MB, and the unwanted events may take 2 MB.
     let Some((broker, volume)) = Broker::start_on_volume(128, config) else {
         return;
     };

@@ -25,8 +25,8 @@ const WEIGHED: u64 = 16;
 const WEIGH_EVERY: u64 = 4096;
 /// If there is no room for publishes, the number of events that always stay is divided by this.
 const SHORT: u64 = 16;
-/// Those that nobody waits for then also take at most this fraction (1/n) of the volume, which all
-/// shards share.
+/// Those that no session or sink waits for then also take at most this fraction (1/n) of the
+/// volume, which all shards share.
 const SHORT_VOLUME_DIVISOR: u64 = 64;
 /// Without such room, each check deletes this fraction (1/n) of the events that only sessions keep.
 const SHORT_STEPS: u64 = 8;
