@@ -24,21 +24,33 @@ pub struct TickPoller(OnceLock<Option<(Handle, oneshot::Sender<()>)>>);
 
 impl TickPoller {
     /// The runtime in which to register a socket; `None` if it could not be started.
-    pub fn runtime(&self, ticks: &Arc<Ticks>) -> Option<&Handle> {
+    /// `devices` is the runtime of the connections, if they have one of their own.
+    pub fn runtime(&self, ticks: &Arc<Ticks>, devices: Option<&Handle>) -> Option<&Handle> {
         let warn = |error: &io::Error| {
             tracing::warn!(%error, "Could not start the tick poller: positions need more CPU until the next start");
         };
-        let started = self
-            .0
-            .get_or_init(|| start(Arc::clone(ticks)).inspect_err(warn).ok());
+        let start = || start(Arc::clone(ticks), devices.cloned());
+        let started = self.0.get_or_init(|| start().inspect_err(warn).ok());
         started.as_ref().map(|(handle, _)| handle)
     }
 }
 
-fn start(ticks: Arc<Ticks>) -> io::Result<(Handle, oneshot::Sender<()>)> {
+/// Tells the ticks when the connections have handled their last read before a tick. This task is
+/// in line behind all those that the read has woken.
+fn report_last_read(ticks: &Arc<Ticks>, devices: &Handle) {
+    if let Some(tick) = ticks.begin_reads() {
+        let ticks = Arc::clone(ticks);
+        devices.spawn(async move { ticks.note_reads(tick) });
+    }
+}
+
+fn start(ticks: Arc<Ticks>, devices: Option<Handle>) -> io::Result<(Handle, oneshot::Sender<()>)> {
     let mut builder = Builder::new_current_thread();
     builder.enable_io().max_io_events_per_tick(READY_MAX);
     builder.on_thread_park(move || {
+        if let Some(devices) = &devices {
+            report_last_read(&ticks, devices);
+        }
         if let Some(due) = ticks.next_read() {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }

@@ -54,6 +54,22 @@ fn the_positions_of_all_nodes_share_one_entry_for_each_tick() {
 }
 
 #[test]
+fn a_leader_proposes_as_soon_as_it_has_the_regular_batches_of_all_nodes() {
+    let mean_delay = |interval| {
+        let sim = Sim::new(1);
+        let _guard = SimRuntime::enter(&sim);
+        set_clocks(&sim, [0; 3]);
+        let fleet = fleet_in_one_shard(&sim, interval);
+        let delays = fleet.run(2 * SECOND);
+        let (entries, _) = last_second(fleet);
+        assert!(entries <= 40, "{entries} entries");
+        delays.iter().sum::<Nanos>() / delays.len() as u64
+    };
+    let (regular, small) = (mean_delay(250 * MS), mean_delay(560 * MS));
+    assert!(regular + 2 * MS < small, "{regular} and {small} ns");
+}
+
+#[test]
 fn nodes_whose_clocks_differ_write_more_entries_but_answer_as_soon() {
     let (entries, delay) = entries_and_delay([0, 8, -8]);
     assert!(entries <= 116, "{entries} entries");

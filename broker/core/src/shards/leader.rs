@@ -28,7 +28,7 @@ use super::proposal::ENTRY_TIMEOUT;
 use super::remote::Remote;
 use super::replica_use::ReplicaUse;
 use super::serving_lease::ServingLease;
-use super::ticks::Ticks;
+use super::ticks::{TickPhase, Ticks};
 use crate::call::{Call, CallError, ReadIndexCall, call_node};
 
 /// Maximum time for which a reader waits for its replica to catch up.
@@ -136,8 +136,9 @@ impl Leader {
 
     /// Appends an entry of another node, as the leader. The entries of one tick share a flush.
     pub async fn append_here(&self, entry: Bytes) -> Result<(), AppendError> {
-        if let Some(due) = self.ticks.due_from_peer(runtime::now()) {
-            runtime::sleep_until(due).await;
+        self.ticks.note_peer_entry();
+        if let Some(tick) = self.ticks.tick_from_peer(runtime::now()) {
+            self.ticks.begun(TickPhase::Propose, tick).await;
         }
         self.append_with(entry, None).await
     }

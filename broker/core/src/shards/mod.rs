@@ -64,6 +64,7 @@ mod session_reads;
 mod single_events;
 mod submit;
 mod tail;
+mod tick_inputs;
 mod ticks;
 mod unapplied;
 mod upkeep;

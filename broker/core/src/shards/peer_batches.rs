@@ -67,14 +67,15 @@ impl PeerBatches {
         });
     }
 
-    /// Notes that all commands of `batch` are in the queue of the pipeline.
-    pub(crate) fn end_batch(&self, batch: PeerBatch) {
+    /// Notes that all commands of `batch` are in the queue of the pipeline. Returns whether it was
+    /// the last awaited one.
+    pub(crate) fn end_batch(&self, batch: PeerBatch) -> bool {
         self.change(|senders| {
             senders.awaited.remove(&batch.from);
             if batch.is_regular {
                 senders.queued.insert(batch.from);
             }
-        });
+        })
     }
 
     /// Notes that an entry takes the queued batches, so their nodes will send new ones.
@@ -98,12 +99,13 @@ impl PeerBatches {
         drop(complete.expect("`self` has the sender"));
     }
 
-    fn change(&self, change: impl FnOnce(&mut BatchSenders)) {
+    /// Returns whether the change has completed the batches.
+    fn change(&self, change: impl FnOnce(&mut BatchSenders)) -> bool {
         self.0.send_if_modified(|senders| {
             let was_complete = senders.awaited.is_empty();
             change(senders);
             !was_complete && senders.awaited.is_empty()
-        });
+        })
     }
 }
 

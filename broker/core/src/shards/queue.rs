@@ -16,13 +16,13 @@
 //! The receiver runs in another thread than the clients. While it waits for a batch tick, it is not
 //! woken for each element that waits for this tick, too.
 
-use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::OptionFuture;
-use meridian_base::runtime::{self, Timer};
+use meridian_base::runtime;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::room_waits::RoomWaits;
@@ -249,15 +249,15 @@ impl<T> QueueReceiver<T> {
         taken.extend(std::iter::from_fn(|| self.try_recv()).take(room));
     }
 
-    /// Takes elements until `due`, and returns true then. Returns false sooner if an element must
-    /// not wait, or if there are `count_max`. That may be up to [`UNSEEN_MAX`] elements late.
+    /// Takes elements until `due` ends, and returns true then. Returns false sooner if an element
+    /// must not wait, or if there are `count_max`. That may be up to [`UNSEEN_MAX`] elements late.
     pub(crate) async fn gather(
         &mut self,
         taken: &mut Vec<Queued<T>>,
-        (due, count_max): (Instant, usize),
+        (due, count_max): (impl Future<Output = ()>, usize),
         mut may_wait: impl FnMut(&Queued<T>) -> bool,
     ) -> bool {
-        let (mut checked, mut timer, mut is_due) = (0, None, false);
+        let (mut checked, mut due, mut is_due) = (0, pin!(due), false);
         loop {
             self.fill(taken, count_max);
             if taken.len() >= count_max || !taken[checked..].iter().all(&mut may_wait) {
@@ -267,10 +267,9 @@ impl<T> QueueReceiver<T> {
                 return true;
             }
             checked = taken.len();
-            let timer = timer.get_or_insert_with(|| Timer::new(due));
             tokio::select! {
                 biased;
-                () = poll_fn(|context| timer.poll(context)) => is_due = true,
+                () = &mut due => is_due = true,
                 () = self.wake.notified() => {}
             }
         }
@@ -317,7 +316,6 @@ impl<T> Deref for Queued<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
     use std::task::{Context, Poll, Waker};
     use std::time::Duration;
 
@@ -340,7 +338,8 @@ mod tests {
         ] {
             let ((queue, mut receiver), mut taken) = (numbers(), Vec::new());
             sent.iter().for_each(|one| queue.try_send(*one, 1).unwrap());
-            let ended = receiver.gather(&mut taken, (due, 3), |one| **one > 0).await;
+            let limits = (runtime::sleep_until(due), 3);
+            let ended = receiver.gather(&mut taken, limits, |one| **one > 0).await;
             let taken = Vec::from_iter(taken.into_iter().map(|one| one.element));
             assert_eq!((ended, taken), (is_tick, sent));
         }
@@ -351,7 +350,8 @@ mod tests {
         let never = Instant::now() + Duration::from_secs(3600);
         for (before, last, bytes) in [(3, 0, 1), (3, 1, UNSEEN_BYTES_MAX), (UNSEEN_MAX - 1, 1, 1)] {
             let ((queue, mut receiver), mut taken) = (numbers(), Vec::new());
-            let mut gathering = pin!(receiver.gather(&mut taken, (never, 100), |one| **one > 0));
+            let limits = (runtime::sleep_until(never), 100);
+            let mut gathering = pin!(receiver.gather(&mut taken, limits, |one| **one > 0));
             assert_eq!(gathering.as_mut().now_or_never(), None);
             (0..before).for_each(|_| queue.try_send(1, 1).unwrap());
             assert_eq!(gathering.as_mut().now_or_never(), None);

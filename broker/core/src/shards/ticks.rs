@@ -8,26 +8,32 @@
 //! once in each period. A moment later each leader proposes all that it has got.
 //!
 //! The ticks follow the wall clock, so the nodes agree on them without a message. Nodes whose
-//! clocks differ only write more entries: no command waits for two ticks.
+//! clocks differ only write more entries: no command waits for two ticks. A phase begins before its
+//! fixed time if its `tick_inputs` are there.
 
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use super::tick_inputs::TickInputs;
 
 /// The ticks in a cluster. A PUBACK waits for one tick and one commit, and should take below 50 ms.
 const CLUSTER_PERIOD: TickPeriod = TickPeriod {
     interval: Duration::from_millis(27),
     // One late wake-up of the poller would make all positions of a period miss their tick.
     single_read_max: 0,
+    has_peers: true,
 };
-/// The commit of a lone node waits for no network, no late batch and no other clock. Its last read
-/// has time until the proposals.
+/// The commit of a lone node waits for no network, no late batch and no other clock. Its proposals
+/// wait for its last read.
 const LONE_PERIOD: TickPeriod = TickPeriod {
-    interval: Duration::from_millis(36),
+    interval: Duration::from_millis(40),
     single_read_max: 128,
+    has_peers: false,
 };
-/// Time from a tick to the leaders' entries, in which the commands of other nodes arrive.
+/// Longest time from a tick to the leaders' entries, in which the commands of other nodes arrive.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 /// Longest time after the proposals for which a flush waits for the entries of other leaders. On
 /// full processors, one of them is often several milliseconds late.
@@ -35,6 +41,8 @@ const FLUSH_DELAY_MAX: Duration = Duration::from_millis(8);
 /// Times before a tick at which the sockets of the devices are read. The first read has most of the
 /// work, so that the second one ends before the tick.
 const READ_MARGINS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
+/// Longest time after a tick for which its commands wait for the end of the last read.
+const READ_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Time before a tick at which the first fixes of devices ask the leaders about them.
 const SEARCH_MARGIN: Duration = Duration::from_millis(4);
 /// Error of the wall clocks and timers up to which commands of other nodes still share an entry.
@@ -55,11 +63,16 @@ struct TickPeriod {
     /// After a period with at most so many publishes, the last of the [`READ_MARGINS`] is enough.
     /// Each read costs a wake-up of several threads.
     single_read_max: u32,
+    has_peers: bool,
 }
 
 /// The ticks of all shards of this node.
 #[derive(Debug)]
-pub struct Ticks(Mutex<TickState>);
+pub struct Ticks {
+    state: Mutex<TickState>,
+    /// Wakes the commands whose phase may have begun early.
+    inputs_changed: Notify,
+}
 
 #[derive(Debug)]
 struct TickState {
@@ -79,6 +92,7 @@ struct TickState {
     /// [`PUBLISHES_MIN`] beyond those that a period needs. A node that pauses or is behind reads
     /// nothing for many periods, and needs its ticks most right afterwards.
     reserve: u32,
+    inputs: TickInputs,
 }
 
 /// The two moments of a tick.
@@ -104,7 +118,7 @@ impl Ticks {
     }
 
     fn new(period: TickPeriod) -> Self {
-        Ticks(Mutex::new(TickState {
+        let state = TickState {
             period,
             last: runtime::now(),
             publishes: 0,
@@ -112,31 +126,62 @@ impl Ticks {
             score: 0,
             sparse: 0,
             reserve: 0,
-        }))
+            inputs: TickInputs::default(),
+        };
+        Ticks {
+            state: Mutex::new(state),
+            inputs_changed: Notify::new(),
+        }
+    }
+
+    fn state_at(&self, now: Instant) -> MutexGuard<'_, TickState> {
+        let mut state = self.state.lock();
+        state.advance(now, runtime::wall_ms);
+        state
     }
 
     /// Counts a publish of a client that sends seldom.
     pub fn count_publish(&self, now: Instant) {
-        let mut state = self.0.lock();
-        state.advance(now, runtime::wall_ms);
-        state.publishes += 1;
+        self.state_at(now).publishes += 1;
     }
 
-    /// When a command goes that has arrived at `since`; `None` if this node does not tick.
-    pub(crate) fn due(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
-        let mut state = self.0.lock();
-        state.advance(runtime::now(), runtime::wall_ms);
-        state.due(phase, since)
+    /// The tick of a command that has arrived at `since`; `None` if this node does not tick.
+    pub(crate) fn tick_of(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
+        self.state_at(runtime::now()).tick_of(phase, since)
+    }
+
+    /// The tick at which this node proposes a command that another node has sent at its own tick.
+    /// `None` if the command, which has arrived at `since`, does not belong to a tick.
+    pub(super) fn tick_from_peer(&self, since: Instant) -> Option<Instant> {
+        let tick = self.tick_of(TickPhase::Propose, since)?;
+        (tick <= since + CLOCK_MARGIN).then_some(tick)
+    }
+
+    /// Waits until this `phase` of `tick` has begun.
+    pub(crate) async fn begun(&self, phase: TickPhase, tick: Instant) {
+        let mut slept_until = None;
+        loop {
+            let changed = self.inputs_changed.notified();
+            let beginning = self.state.lock().beginning(phase, tick);
+            if slept_until == Some(beginning) || beginning <= runtime::now() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = runtime::sleep_until(beginning) => slept_until = Some(beginning),
+            }
+        }
     }
 
     /// Whether this node ticks.
     pub fn are_on(&self) -> bool {
-        self.due(TickPhase::Send, runtime::now()).is_some()
+        self.state_at(runtime::now()).score >= SCORE_MIN
     }
 
     /// The next moment at which the sockets of the devices are read, if this node ticks.
     pub(crate) fn next_read(&self) -> Option<Instant> {
-        let margins = self.0.lock().read_margins();
+        let margins = self.state.lock().read_margins();
         let reads = margins.iter().map(|margin| self.next_before_tick(*margin));
         reads.flatten().min()
     }
@@ -148,26 +193,55 @@ impl Ticks {
 
     fn next_before_tick(&self, margin: Duration) -> Option<Instant> {
         let now = runtime::now();
-        let moment = self.due(TickPhase::Send, now)?.checked_sub(margin)?;
+        let moment = self.tick_of(TickPhase::Send, now)?.checked_sub(margin)?;
         Some(if moment > now {
             moment
         } else {
-            moment + self.0.lock().period.interval
+            moment + self.state.lock().period.interval
         })
+    }
+
+    /// Notes that a read of the sockets has woken the connections. If it is the last one for a
+    /// tick, returns that tick for [`Ticks::note_reads`].
+    pub(crate) fn begin_reads(&self) -> Option<Instant> {
+        let now = runtime::now();
+        self.state_at(now).begin_reads(now)
+    }
+
+    /// Notes that the connections have handled the last read for `tick`.
+    pub(crate) fn note_reads(&self, tick: Instant) {
+        if self.state.lock().inputs.note_reads(tick, runtime::now()) {
+            self.inputs_changed.notify_waiters();
+        }
+    }
+
+    /// Notes that a leader on this node has the regular batches of all other nodes.
+    pub(crate) fn note_batches(&self) {
+        let now = runtime::now();
+        if self.state_at(now).note_batches(now) {
+            self.inputs_changed.notify_waiters();
+        }
+    }
+
+    /// Notes a batch of fixes of another node that is not regular.
+    pub(crate) fn note_irregular_batch(&self) {
+        let now = runtime::now();
+        let mut state = self.state_at(now);
+        if state.tick_around(now, CLOCK_MARGIN).is_some() {
+            state.inputs.note_irregular_batch();
+        }
+    }
+
+    /// Notes an entry of another node. No leader waits for those.
+    pub(super) fn note_peer_entry(&self) {
+        let now = runtime::now();
+        self.state_at(now).note_peer_entry(now);
     }
 
     /// While the entries of a tick reach this node: when the last one should be here.
     pub fn flush_window_end(&self) -> Option<Instant> {
-        let (mut state, now) = (self.0.lock(), runtime::now());
-        state.advance(now, runtime::wall_ms);
-        state.flush_window_end(now)
-    }
-
-    /// When this node proposes a command that another node has sent at its tick. `None` if the
-    /// command, which has arrived at `since`, does not belong to a tick.
-    pub(super) fn due_from_peer(&self, since: Instant) -> Option<Instant> {
-        let due = self.due(TickPhase::Propose, since)?;
-        (due - since <= PROPOSAL_DELAY + CLOCK_MARGIN).then_some(due)
+        let now = runtime::now();
+        self.state_at(now).flush_window_end(now)
     }
 }
 
@@ -181,6 +255,7 @@ impl TickState {
         }
         let periods = u32::try_from(periods).unwrap_or(u32::MAX);
         self.score_periods(periods);
+        self.inputs.end_periods(periods);
         let period_ms = i64::try_from(self.period.interval.as_millis()).unwrap_or(i64::MAX);
         let passed = Duration::from_millis(wall_ms().rem_euclid(period_ms).unsigned_abs());
         let by_clock = now.checked_sub(passed).unwrap_or(now);
@@ -218,29 +293,75 @@ impl TickState {
         &READ_MARGINS[usize::from(is_one_enough)..]
     }
 
-    fn flush_window_end(&self, now: Instant) -> Option<Instant> {
-        let proposed = self.due(TickPhase::Propose, now.checked_sub(FLUSH_DELAY_MAX)?)?;
-        (proposed <= now + CLOCK_MARGIN).then_some(proposed + FLUSH_DELAY_MAX)
+    fn begin_reads(&mut self, now: Instant) -> Option<Instant> {
+        let tick = self.tick_around(now, READ_MARGINS[1])?;
+        // Later, the commands may have left already.
+        if now < tick {
+            self.inputs.reading = Some(tick);
+        }
+        Some(tick)
     }
 
-    fn due(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
+    fn note_batches(&mut self, now: Instant) -> bool {
+        let tick = self.tick_around(now, CLOCK_MARGIN);
+        tick.is_some_and(|tick| self.inputs.note_batches(tick, now))
+    }
+
+    fn note_peer_entry(&mut self, now: Instant) {
+        if let Some(tick) = self.tick_around(now, CLOCK_MARGIN) {
+            let proposed = self.beginning(TickPhase::Propose, tick);
+            let delay = now.saturating_duration_since(proposed);
+            self.inputs.note_straggler(tick, delay);
+        }
+    }
+
+    /// The window opens when this node sends, because the early proposals wait for its batches.
+    fn flush_window_end(&self, now: Instant) -> Option<Instant> {
+        let next = self.tick_of(TickPhase::Send, now)?;
+        let end = next.checked_sub(self.period.interval)? + PROPOSAL_DELAY + FLUSH_DELAY_MAX;
+        (now < end).then_some(end)
+    }
+
+    /// The tick that is at most `margin` after `now`, or whose fixed proposals are still to come.
+    fn tick_around(&self, now: Instant, margin: Duration) -> Option<Instant> {
+        let mut ticks = [self.last, self.last + self.period.interval].into_iter();
+        let tick = ticks.find(|tick| now < *tick + PROPOSAL_DELAY)?;
+        (self.score >= SCORE_MIN && tick <= now + margin).then_some(tick)
+    }
+
+    fn tick_of(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
         if self.score < SCORE_MIN {
             return None;
         }
-        let present = match phase {
-            TickPhase::Send => self.last,
-            TickPhase::Propose => self.last + PROPOSAL_DELAY,
+        // A phase of the next tick may have begun early.
+        let mut ticks = (0..3).map(|periods| self.last + self.period.interval * periods);
+        ticks.find(|tick| since < self.beginning(phase, *tick))
+    }
+
+    /// When this `phase` of `tick` has begun, or begins unless further inputs come before.
+    fn beginning(&self, phase: TickPhase, tick: Instant) -> Instant {
+        let read = self.inputs.reads_ended(tick);
+        let latest = match self.inputs.reading == Some(tick) {
+            true => tick + READ_DELAY_MAX,
+            false => tick,
         };
-        Some(if since < present {
-            present
-        } else {
-            present + self.period.interval
-        })
+        let sent = read.map_or(latest, |read| read.min(latest));
+        let complete = match phase {
+            TickPhase::Send => return sent,
+            TickPhase::Propose if self.period.has_peers => {
+                self.inputs.batches_arrived(tick).map(|at| at.max(sent))
+            }
+            TickPhase::Propose => read,
+        };
+        let fixed = tick + PROPOSAL_DELAY;
+        complete.map_or(fixed, |complete| complete.min(fixed))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
@@ -248,7 +369,7 @@ mod tests {
 
     /// The state, and the moment at which the wall clock showed 0.
     fn idle() -> (TickState, Instant) {
-        let state = Ticks::of_cluster().0.into_inner();
+        let state = Ticks::of_cluster().state.into_inner();
         let epoch = state.last;
         (state, epoch)
     }
@@ -263,7 +384,11 @@ mod tests {
     }
 
     fn ticks((state, _): &(TickState, Instant)) -> bool {
-        state.due(TickPhase::Send, state.last).is_some()
+        state.tick_of(TickPhase::Send, state.last).is_some()
+    }
+
+    fn due(state: &TickState, phase: TickPhase, since: Instant) -> Instant {
+        state.beginning(phase, state.tick_of(phase, since).unwrap())
     }
 
     #[test]
@@ -318,10 +443,43 @@ mod tests {
         let mut node = idle();
         publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
         let (state, last) = (&node.0, node.0.last);
-        let due = |phase, since| state.due(phase, since).unwrap();
+        let due = |phase, since| due(state, phase, since);
         assert_eq!(due(TickPhase::Send, last + MS), last + TICK_INTERVAL);
         assert_eq!(due(TickPhase::Propose, last + MS), last + PROPOSAL_DELAY);
         assert_eq!(due(TickPhase::Send, last - 3 * TICK_INTERVAL), last);
+    }
+
+    #[test]
+    fn a_node_sends_when_it_has_read_and_proposes_when_it_also_has_all_batches() {
+        let mut node = idle();
+        publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
+        let state = &mut node.0;
+        let (tick, since) = (state.last + TICK_INTERVAL, state.last + 9 * MS);
+        assert!(!state.note_batches(tick - 3 * MS), "these are of no tick");
+        assert!(state.note_batches(tick - MS));
+        assert_eq!(due(state, TickPhase::Propose, since), tick);
+
+        let read = tick - MS / 2;
+        assert_eq!(state.begin_reads(tick - 2 * MS), None);
+        assert_eq!(state.begin_reads(tick - MS), Some(tick));
+        assert_eq!(due(state, TickPhase::Send, since), tick + READ_DELAY_MAX);
+        state.inputs.note_reads(tick, read);
+        assert_eq!(due(state, TickPhase::Send, since), read);
+        assert_eq!(due(state, TickPhase::Propose, since), read);
+        assert_eq!(state.flush_window_end(read), Some(tick + 12 * MS));
+        // A later command would get an entry of its own.
+        let next = tick + TICK_INTERVAL;
+        assert_eq!(due(state, TickPhase::Send, read), next);
+        assert_eq!(due(state, TickPhase::Propose, read), next + PROPOSAL_DELAY);
+    }
+
+    #[tokio::test]
+    async fn a_lone_node_proposes_as_soon_as_it_has_read() {
+        let (ticks, tick) = (Ticks::of_lone_node(), Instant::now() + 3_600_000 * MS);
+        let mut begun = std::pin::pin!(ticks.begun(TickPhase::Propose, tick));
+        assert_eq!(begun.as_mut().now_or_never(), None);
+        ticks.note_reads(tick);
+        assert_eq!(begun.now_or_never(), Some(()));
     }
 
     #[test]
@@ -352,14 +510,14 @@ mod tests {
         publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
         assert_eq!(
             windows(&node.0),
-            Vec::from_iter((2..12).map(|ms| (ms, 12 * MS)))
+            Vec::from_iter((0..12).map(|ms| (ms, 12 * MS)))
         );
     }
 
     #[test]
     fn only_a_lone_node_with_few_publishes_reads_its_sockets_once() {
         let margins = |ticks: Ticks, counts: &[u32]| {
-            let state = ticks.0.into_inner();
+            let state = ticks.state.into_inner();
             let epoch = state.last;
             let mut node = (state, epoch);
             counts
@@ -374,11 +532,11 @@ mod tests {
 
     #[test]
     fn a_lone_node_has_longer_periods() {
-        let state = Ticks::of_lone_node().0.into_inner();
+        let state = Ticks::of_lone_node().state.into_inner();
         let epoch = state.last;
         let mut node = (state, epoch);
         publish(&mut node, 99, PUBLISHES_MIN);
-        let due = node.0.due(TickPhase::Send, node.0.last);
-        assert_eq!(due, Some(epoch + 3600 * MS));
+        let due = due(&node.0, TickPhase::Send, node.0.last);
+        assert_eq!(due, epoch + 4000 * MS);
     }
 }

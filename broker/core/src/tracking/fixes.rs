@@ -130,12 +130,11 @@ async fn receive(
     let mut received = Vec::new();
     if queue.recv_many(&mut received, count_max).await > 0
         && !shard.leading.leads()
-        && let Some(due) = shard.ticks.due(TickPhase::Send, received[0].arrived)
+        && let Some(tick) = shard.ticks.tick_of(TickPhase::Send, received[0].arrived)
     {
         let may_wait = |publish: &Queued<Box<FixesPublish>>| publish.waits_for_tick();
-        queue
-            .gather(&mut received, (due, count_max), may_wait)
-            .await;
+        let limits = (shard.ticks.begun(TickPhase::Send, tick), count_max);
+        queue.gather(&mut received, limits, may_wait).await;
     }
     received.iter_mut().for_each(Queued::free_credits);
     received
@@ -353,10 +352,13 @@ impl Tracking {
         let shard = self.shards.get(index);
         if let Some(batch) = batch {
             shard.leader.peer_batches.begin_batch(batch);
+            if !batch.is_regular {
+                shard.ticks.note_irregular_batch();
+            }
         }
         let waiting = self.judge_and_queue(shard, items, batch).await;
-        if let Some(batch) = batch {
-            shard.leader.peer_batches.end_batch(batch);
+        if batch.is_some_and(|batch| shard.leader.peer_batches.end_batch(batch)) {
+            shard.ticks.note_batches();
         }
         outcomes(shard, waiting).await
     }

@@ -275,7 +275,8 @@ impl<S: ClientStream> Connection<S> {
             {
                 let broker = &self.conversation.broker;
                 let ticks = &broker.shards.get(link.home).ticks;
-                reads.read(stream, (&broker.tick_poller, ticks), now);
+                let device_threads = broker.shards.device_threads.get();
+                reads.read(stream, (&broker.tick_poller, ticks, device_threads), now);
             }
             _ => reads.end(stream),
         }

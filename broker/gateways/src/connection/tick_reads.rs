@@ -29,14 +29,14 @@ impl TickReads {
     pub(super) fn read(
         &mut self,
         stream: &mut impl ClientStream,
-        (poller, ticks): (&TickPoller, &Arc<Ticks>),
+        (poller, ticks, device_threads): (&TickPoller, &Arc<Ticks>, Option<&Handle>),
         now: Instant,
     ) {
         if !self.frequency.published(now) || !ticks.are_on() {
             self.end(stream);
         } else if !self.are_on
             && let Some(socket) = stream.tcp_mut()
-            && let Some(runtime) = poller.runtime(ticks)
+            && let Some(runtime) = poller.runtime(ticks, device_threads)
         {
             self.are_on = try_register(socket, runtime);
         }
@@ -102,7 +102,7 @@ mod tests {
         let (mut device, mut socket) = sockets().await;
         let (poller, mut reads) = (TickPoller::default(), TickReads::default());
         device.write_u8(1).await.unwrap();
-        reads.read(&mut socket, (&poller, &busy_ticks()), Instant::now());
+        reads.read(&mut socket, (&poller, &busy_ticks(), None), Instant::now());
         assert!(reads.are_on);
         assert_eq!(socket.read_u8().await.unwrap(), 1);
         socket.write_u8(2).await.unwrap();
@@ -126,7 +126,7 @@ mod tests {
         let devices = devices.unwrap();
         let next = |reads: &mut TickReads| Some(reads.take_move(Some(devices.handle()))?.id());
         assert_eq!(next(&mut reads), None);
-        reads.read(&mut socket, (&poller, &busy_ticks()), Instant::now());
+        reads.read(&mut socket, (&poller, &busy_ticks(), None), Instant::now());
         assert!(reads.take_move(None).is_none());
         assert_eq!(next(&mut reads), Some(devices.handle().id()));
         let moved = devices.enter();
@@ -148,7 +148,7 @@ mod tests {
         let mut waits = |ticks: &Arc<Ticks>, after_s| {
             reads.read(
                 &mut socket,
-                (&poller, ticks),
+                (&poller, ticks, None),
                 now + Duration::from_secs(after_s),
             );
             reads.are_on

@@ -92,7 +92,7 @@ impl IncomingCommands {
     /// Takes commands until the regular batches of all nodes are here, or a command must not wait.
     async fn wait_for_late_batches(&mut self, leader: &Leader) {
         let (queue, proposals) = (&mut self.queue, &mut self.proposals);
-        let limits = (runtime::now() + LATE_BATCH_TIMEOUT, LATE_COMMANDS_MAX);
+        let limits = (runtime::sleep(LATE_BATCH_TIMEOUT), LATE_COMMANDS_MAX);
         tokio::select! {
             biased;
             () = leader.peer_batches.completed() => {}
@@ -111,7 +111,7 @@ impl IncomingCommands {
             false => TickPhase::Send,
         };
         let ticks = &leader.ticks;
-        let Some(due) = ticks.due(phase, self.proposals[0].arrived) else {
+        let Some(tick) = ticks.tick_of(phase, self.proposals[0].arrived) else {
             return false;
         };
         let mut bytes = 0;
@@ -119,7 +119,7 @@ impl IncomingCommands {
             bytes += proposal.bytes();
             bytes < TICK_BYTES_MAX && waits_for_tick(proposal, ticks)
         };
-        let limits = (due, ENTRY_FIXES_MAX);
+        let limits = (ticks.begun(phase, tick), ENTRY_FIXES_MAX);
         self.queue
             .gather(&mut self.proposals, limits, may_wait)
             .await
@@ -235,7 +235,7 @@ impl IncomingCommands {
 /// A publish of another node waits only if it has come with a tick.
 fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
     match has_unknown_publisher(proposal) {
-        true => !proposal.is_slice() && ticks.due_from_peer(proposal.arrived).is_some(),
+        true => !proposal.is_slice() && ticks.tick_from_peer(proposal.arrived).is_some(),
         false => proposal.waits_for_tick(),
     }
 }
