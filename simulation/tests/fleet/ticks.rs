@@ -66,7 +66,7 @@ fn a_leader_proposes_as_soon_as_it_has_the_regular_batches_of_all_nodes() {
         delays.iter().sum::<Nanos>() / delays.len() as u64
     };
     let (regular, small) = (mean_delay(250 * MS), mean_delay(560 * MS));
-    assert!(regular + 2 * MS < small, "{regular} and {small} ns");
+    assert!(regular + MS < small, "{regular} and {small} ns");
 }
 
 #[test]

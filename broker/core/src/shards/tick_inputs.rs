@@ -7,6 +7,8 @@
 
 use std::time::{Duration, Instant};
 
+/// The times of one tick may differ so much, because the ticks follow the wall clock.
+const SAME_TICK_MARGIN: Duration = Duration::from_millis(4);
 /// Entries that come so soon after the proposals were sent together with the last batch.
 const STRAGGLER_DELAY_MIN: Duration = Duration::from_millis(1);
 /// A tick with a straggler adds so much debt, and each period takes one away. So at most one tick
@@ -18,8 +20,9 @@ const DEBT_MAX: u32 = 4 * STRAGGLER_DEBT;
 /// The latest inputs. A tick is named by its fixed time.
 #[derive(Debug, Default)]
 pub(super) struct TickInputs {
-    /// The tick whose last read of the sockets the connections have begun to handle.
-    pub(super) reading: Option<Instant>,
+    /// The last two ticks for which the end of the reads will be noted. The poller announces a tick
+    /// before the connections have handled the one before.
+    announced: [Option<Instant>; 2],
     reads: Option<Arrival>,
     batches: Option<Arrival>,
     last_tick_with_straggler: Option<Instant>,
@@ -33,6 +36,15 @@ struct Arrival {
 }
 
 impl TickInputs {
+    /// Notes that [`TickInputs::note_reads`] will be called for `tick`.
+    pub(super) fn announce_reads(&mut self, tick: Instant) {
+        self.announced = [self.announced[1], Some(tick)];
+    }
+
+    pub(super) fn are_reads_announced(&self, tick: Instant) -> bool {
+        self.announced.iter().flatten().any(|of| is_same(*of, tick))
+    }
+
     /// When the connections of this node had read their last data for `tick`.
     pub(super) fn reads_ended(&self, tick: Instant) -> Option<Instant> {
         arrival_for(self.reads, tick)
@@ -74,8 +86,12 @@ impl TickInputs {
     }
 }
 
+fn is_same(tick: Instant, other: Instant) -> bool {
+    tick.max(other) - tick.min(other) <= SAME_TICK_MARGIN
+}
+
 fn arrival_for(latest: Option<Arrival>, tick: Instant) -> Option<Instant> {
-    latest.filter(|of| of.tick == tick).map(|of| of.at)
+    latest.filter(|of| is_same(of.tick, tick)).map(|of| of.at)
 }
 
 fn note_first(latest: &mut Option<Arrival>, tick: Instant, at: Instant) -> bool {

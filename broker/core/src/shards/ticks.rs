@@ -16,21 +16,18 @@ use std::time::{Duration, Instant};
 use meridian_base::runtime;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use super::tick_inputs::TickInputs;
 
 /// The ticks in a cluster. A PUBACK waits for one tick and one commit, and should take below 50 ms.
 const CLUSTER_PERIOD: TickPeriod = TickPeriod {
     interval: Duration::from_millis(27),
-    // One late wake-up of the poller would make all positions of a period miss their tick.
-    single_read_max: 0,
     has_peers: true,
 };
-/// The commit of a lone node waits for no network, no late batch and no other clock. Its proposals
-/// wait for its last read.
+/// The commit of a lone node waits for no network, no late batch and no other clock.
 const LONE_PERIOD: TickPeriod = TickPeriod {
     interval: Duration::from_millis(40),
-    single_read_max: 128,
     has_peers: false,
 };
 /// Longest time from a tick to the leaders' entries, in which the commands of other nodes arrive.
@@ -38,11 +35,15 @@ const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 /// Longest time after the proposals for which a flush waits for the entries of other leaders. On
 /// full processors, one of them is often several milliseconds late.
 const FLUSH_DELAY_MAX: Duration = Duration::from_millis(8);
-/// Times before a tick at which the sockets of the devices are read. The first read has most of the
-/// work, so that the second one ends before the tick.
-const READ_MARGINS: [Duration; 2] = [Duration::from_millis(7), Duration::from_millis(1)];
-/// Longest time after a tick for which its commands wait for the end of the last read.
-const READ_DELAY_MAX: Duration = Duration::from_millis(2);
+/// Time before a tick at which the sockets of the devices are read.
+const READ_MARGIN: Duration = Duration::from_millis(1);
+/// After a period with more publishes, that read would take long, so an earlier one has most of the
+/// work. Each read costs a wake-up of several threads.
+const SINGLE_READ_MAX: u32 = 128;
+const EARLIER_READ_MARGIN: Duration = Duration::from_millis(7);
+/// Longest time after a tick for which it waits for its last read. Without this wait, one late
+/// wake-up of the poller would make all positions of a period miss their tick.
+const READ_DELAY_MAX: Duration = Duration::from_millis(6);
 /// Time before a tick at which the first fixes of devices ask the leaders about them.
 const SEARCH_MARGIN: Duration = Duration::from_millis(4);
 /// Error of the wall clocks and timers up to which commands of other nodes still share an entry.
@@ -60,9 +61,6 @@ const RESERVE_MAX: u32 = 75;
 struct TickPeriod {
     /// Time between two ticks.
     interval: Duration,
-    /// After a period with at most so many publishes, the last of the [`READ_MARGINS`] is enough.
-    /// Each read costs a wake-up of several threads.
-    single_read_max: u32,
     has_peers: bool,
 }
 
@@ -93,6 +91,14 @@ struct TickState {
     /// nothing for many periods, and needs its ticks most right afterwards.
     reserve: u32,
     inputs: TickInputs,
+}
+
+/// A read of the sockets of the devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TickRead {
+    pub(crate) at: Instant,
+    /// The tick for which this is the last read.
+    pub(crate) last_for: Option<Instant>,
 }
 
 /// The two moments of a tick.
@@ -161,7 +167,7 @@ impl Ticks {
     pub(crate) async fn begun(&self, phase: TickPhase, tick: Instant) {
         let mut slept_until = None;
         loop {
-            let changed = self.inputs_changed.notified();
+            let changed = self.changed_inputs();
             let beginning = self.state.lock().beginning(phase, tick);
             if slept_until == Some(beginning) || beginning <= runtime::now() {
                 return;
@@ -174,38 +180,32 @@ impl Ticks {
         }
     }
 
+    /// Waits until an input of a tick is noted.
+    pub(crate) fn changed_inputs(&self) -> Notified<'_> {
+        self.inputs_changed.notified()
+    }
+
     /// Whether this node ticks.
     pub fn are_on(&self) -> bool {
         self.state_at(runtime::now()).score >= SCORE_MIN
     }
 
-    /// The next moment at which the sockets of the devices are read, if this node ticks.
-    pub(crate) fn next_read(&self) -> Option<Instant> {
-        let margins = self.state.lock().read_margins();
-        let reads = margins.iter().map(|margin| self.next_before_tick(*margin));
-        reads.flatten().min()
+    /// The next read of the sockets of the devices, if this node ticks. `may_read_once`: a period
+    /// with few publishes needs only its last read.
+    pub(crate) fn next_read(&self, may_read_once: bool) -> Option<TickRead> {
+        let now = runtime::now();
+        self.state_at(now).next_read(may_read_once, now)
     }
 
     /// The next moment at which new devices are searched for, if this node ticks.
     pub fn next_search(&self) -> Option<Instant> {
-        self.next_before_tick(SEARCH_MARGIN)
+        let now = runtime::now();
+        self.state_at(now).next_before_tick(SEARCH_MARGIN, now)
     }
 
-    fn next_before_tick(&self, margin: Duration) -> Option<Instant> {
-        let now = runtime::now();
-        let moment = self.tick_of(TickPhase::Send, now)?.checked_sub(margin)?;
-        Some(if moment > now {
-            moment
-        } else {
-            moment + self.state.lock().period.interval
-        })
-    }
-
-    /// Notes that a read of the sockets has woken the connections. If it is the last one for a
-    /// tick, returns that tick for [`Ticks::note_reads`].
-    pub(crate) fn begin_reads(&self) -> Option<Instant> {
-        let now = runtime::now();
-        self.state_at(now).begin_reads(now)
+    /// Lets `tick` wait for [`Ticks::note_reads`].
+    pub(crate) fn announce_reads(&self, tick: Instant) {
+        self.state.lock().inputs.announce_reads(tick);
     }
 
     /// Notes that the connections have handled the last read for `tick`.
@@ -227,7 +227,7 @@ impl Ticks {
     pub(crate) fn note_irregular_batch(&self) {
         let now = runtime::now();
         let mut state = self.state_at(now);
-        if state.tick_around(now, CLOCK_MARGIN).is_some() {
+        if state.tick_around(now).is_some() {
             state.inputs.note_irregular_batch();
         }
     }
@@ -288,27 +288,32 @@ impl TickState {
         }
     }
 
-    fn read_margins(&self) -> &'static [Duration] {
-        let is_one_enough = self.publishes_before <= self.period.single_read_max;
-        &READ_MARGINS[usize::from(is_one_enough)..]
+    fn next_read(&self, may_read_once: bool, now: Instant) -> Option<TickRead> {
+        let last = self.next_before_tick(READ_MARGIN, now)?;
+        let earlier = self.next_before_tick(EARLIER_READ_MARGIN, now)?;
+        let is_last = last < earlier || may_read_once && self.publishes_before <= SINGLE_READ_MAX;
+        Some(TickRead {
+            at: if is_last { last } else { earlier },
+            last_for: is_last.then(|| last + READ_MARGIN),
+        })
     }
 
-    fn begin_reads(&mut self, now: Instant) -> Option<Instant> {
-        let tick = self.tick_around(now, READ_MARGINS[1])?;
-        // Later, the commands may have left already.
-        if now < tick {
-            self.inputs.reading = Some(tick);
-        }
-        Some(tick)
+    fn next_before_tick(&self, margin: Duration, now: Instant) -> Option<Instant> {
+        let moment = self.tick_of(TickPhase::Send, now)?.checked_sub(margin)?;
+        Some(if moment > now {
+            moment
+        } else {
+            moment + self.period.interval
+        })
     }
 
     fn note_batches(&mut self, now: Instant) -> bool {
-        let tick = self.tick_around(now, CLOCK_MARGIN);
+        let tick = self.tick_around(now);
         tick.is_some_and(|tick| self.inputs.note_batches(tick, now))
     }
 
     fn note_peer_entry(&mut self, now: Instant) {
-        if let Some(tick) = self.tick_around(now, CLOCK_MARGIN) {
+        if let Some(tick) = self.tick_around(now) {
             let proposed = self.beginning(TickPhase::Propose, tick);
             let delay = now.saturating_duration_since(proposed);
             self.inputs.note_straggler(tick, delay);
@@ -322,11 +327,11 @@ impl TickState {
         (now < end).then_some(end)
     }
 
-    /// The tick that is at most `margin` after `now`, or whose fixed proposals are still to come.
-    fn tick_around(&self, now: Instant, margin: Duration) -> Option<Instant> {
+    /// The tick that is at most [`CLOCK_MARGIN`] after `now`, or whose proposals may still come.
+    fn tick_around(&self, now: Instant) -> Option<Instant> {
         let mut ticks = [self.last, self.last + self.period.interval].into_iter();
         let tick = ticks.find(|tick| now < *tick + PROPOSAL_DELAY)?;
-        (self.score >= SCORE_MIN && tick <= now + margin).then_some(tick)
+        (self.score >= SCORE_MIN && tick <= now + CLOCK_MARGIN).then_some(tick)
     }
 
     fn tick_of(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
@@ -340,21 +345,19 @@ impl TickState {
 
     /// When this `phase` of `tick` has begun, or begins unless further inputs come before.
     fn beginning(&self, phase: TickPhase, tick: Instant) -> Instant {
-        let read = self.inputs.reads_ended(tick);
-        let latest = match self.inputs.reading == Some(tick) {
-            true => tick + READ_DELAY_MAX,
-            false => tick,
+        let until = |input: Option<Instant>, delay_max| {
+            input.map_or(tick + delay_max, |at| at.min(tick + delay_max))
         };
-        let sent = read.map_or(latest, |read| read.min(latest));
-        let complete = match phase {
-            TickPhase::Send => return sent,
+        let read = (self.inputs.are_reads_announced(tick))
+            .then(|| until(self.inputs.reads_ended(tick), READ_DELAY_MAX));
+        let sent = read.unwrap_or(tick);
+        match phase {
+            TickPhase::Send => sent,
             TickPhase::Propose if self.period.has_peers => {
-                self.inputs.batches_arrived(tick).map(|at| at.max(sent))
+                sent.max(until(self.inputs.batches_arrived(tick), PROPOSAL_DELAY))
             }
-            TickPhase::Propose => read,
-        };
-        let fixed = tick + PROPOSAL_DELAY;
-        complete.map_or(fixed, |complete| complete.min(fixed))
+            TickPhase::Propose => read.unwrap_or(tick + PROPOSAL_DELAY),
+        }
     }
 }
 
@@ -460,22 +463,26 @@ mod tests {
         assert_eq!(due(state, TickPhase::Propose, since), tick);
 
         let read = tick - MS / 2;
-        assert_eq!(state.begin_reads(tick - 2 * MS), None);
-        assert_eq!(state.begin_reads(tick - MS), Some(tick));
-        assert_eq!(due(state, TickPhase::Send, since), tick + READ_DELAY_MAX);
+        state.inputs.announce_reads(tick);
+        state.inputs.announce_reads(tick + TICK_INTERVAL);
+        for phase in [TickPhase::Send, TickPhase::Propose] {
+            assert_eq!(due(state, phase, since), tick + READ_DELAY_MAX);
+        }
         state.inputs.note_reads(tick, read);
         assert_eq!(due(state, TickPhase::Send, since), read);
         assert_eq!(due(state, TickPhase::Propose, since), read);
         assert_eq!(state.flush_window_end(read), Some(tick + 12 * MS));
         // A later command would get an entry of its own.
         let next = tick + TICK_INTERVAL;
-        assert_eq!(due(state, TickPhase::Send, read), next);
-        assert_eq!(due(state, TickPhase::Propose, read), next + PROPOSAL_DELAY);
+        for phase in [TickPhase::Send, TickPhase::Propose] {
+            assert_eq!(state.tick_of(phase, read), Some(next));
+        }
     }
 
     #[tokio::test]
     async fn a_lone_node_proposes_as_soon_as_it_has_read() {
         let (ticks, tick) = (Ticks::of_lone_node(), Instant::now() + 3_600_000 * MS);
+        ticks.announce_reads(tick);
         let mut begun = std::pin::pin!(ticks.begun(TickPhase::Propose, tick));
         assert_eq!(begun.as_mut().now_or_never(), None);
         ticks.note_reads(tick);
@@ -515,19 +522,23 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lone_node_with_few_publishes_reads_its_sockets_once() {
-        let margins = |ticks: Ticks, counts: &[u32]| {
-            let state = ticks.state.into_inner();
-            let epoch = state.last;
-            let mut node = (state, epoch);
-            counts
-                .iter()
-                .for_each(|count| publish(&mut node, 1, *count));
-            node.0.read_margins()
+    fn only_a_node_with_few_publishes_reads_its_sockets_once() {
+        let margins = |may_read_once, counts: [u32; 2]| {
+            let mut node = idle();
+            publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
+            for count in counts {
+                publish(&mut node, 1, count);
+            }
+            let (state, tick) = (&node.0, node.0.last + TICK_INTERVAL);
+            let next = |read: &TickRead| state.next_read(may_read_once, read.at);
+            let reads = std::iter::successors(state.next_read(may_read_once, state.last), next);
+            let reads = reads.take_while(|read| read.at < tick);
+            Vec::from_iter(reads.map(|read| (tick - read.at, read.last_for == Some(tick))))
         };
-        assert_eq!(margins(Ticks::of_cluster(), &[2]), [7 * MS, MS]);
-        assert_eq!(margins(Ticks::of_lone_node(), &[129, 128]), [MS]);
-        assert_eq!(margins(Ticks::of_lone_node(), &[129, 0]), [7 * MS, MS]);
+        let twice = [(7 * MS, false), (MS, true)];
+        assert_eq!(margins(true, [129, 128]), [(MS, true)]);
+        assert_eq!(margins(true, [129, 0]), twice);
+        assert_eq!(margins(false, [2, 2]), twice);
     }
 
     #[test]
