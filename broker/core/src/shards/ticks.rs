@@ -30,7 +30,7 @@ const LONE_PERIOD: TickPeriod = TickPeriod {
     interval: Duration::from_millis(40),
     has_peers: false,
 };
-/// Longest time from a tick to the leaders' entries, in which the commands of other nodes arrive.
+/// Time after a tick until which a leader waits for commands of other nodes that it cannot foresee.
 const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 /// Longest time after the proposals for which a flush waits for the entries of other leaders. On
 /// full processors, one of them is often several milliseconds late.
