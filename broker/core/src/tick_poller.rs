@@ -35,8 +35,8 @@ impl TickPoller {
     }
 }
 
-/// Sleeps until the next read. After the last read for a tick, the `devices` tell the ticks when
-/// the connections have handled it.
+/// Sleeps until the next read. After the last read for a tick, a task in the runtime `devices`
+/// reports when the connections have handled it.
 fn wait_for_read(ticks: &Arc<Ticks>, devices: Option<&Handle>) {
     // With several threads, the report may overtake connections. Their positions miss the tick,
     // which costs a whole period unless they have come after an earlier read.

@@ -7,9 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-/// The times of one tick may differ so much, because the ticks follow the wall clock.
+/// Two times this close name the same tick: a correction by the wall clock can shift a tick.
 const SAME_TICK_MARGIN: Duration = Duration::from_millis(4);
-/// Entries that come so soon after the proposals were sent together with the last batch.
+/// A *straggler* is an entry of another node that arrives more than this time after the early
+/// proposals. An entry that is less late has left its node together with the last batch.
 const STRAGGLER_DELAY_MIN: Duration = Duration::from_millis(1);
 /// A tick with a straggler adds so much debt, and each period takes one away. So at most one tick
 /// in eight has a further Raft round because its proposals were early.
